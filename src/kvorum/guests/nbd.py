@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import itertools
 import socket
 import struct
 from collections import deque
@@ -64,13 +65,23 @@ class Extent(NamedTuple):
 
 
 class NbdClient:
-    """A client of one export. ``context`` selects what ``extents`` returns: allocation or a dirty bitmap."""
+    """A client of one export. ``context`` selects what ``extents`` returns: allocation or a dirty bitmap.
+
+    With ``by_blocks``, no answer that spans several blocks of ``GRANULARITY`` is relied on.
+    """
 
     def __init__(
-        self, path: Path | str, export: str, context: str = ALLOCATION, *, behind: int = WRITES_BEHIND
+        self,
+        path: Path | str,
+        export: str,
+        context: str = ALLOCATION,
+        *,
+        behind: int = WRITES_BEHIND,
+        by_blocks: bool = False,
     ) -> None:
         self.export = export
         self._behind = behind
+        self._by_blocks = by_blocks
         self._path = path
         self._context = context
         self._lanes = [_Connection(path, export, context)]
@@ -90,37 +101,24 @@ class NbdClient:
 
     def extents(self, start: int = 0, end: int | None = None) -> Iterator[Extent]:
         """Returns the ranges of the disk or of a part, in order. Merges adjacent ranges of the same kind."""
-        end = self.size if end is None else end
-        last: Extent | None = None
-        while start < end:
-            answer = self._lanes[0].ask(_BLOCK_STATUS, start, min(_STATUS_BYTES, end - start))
-            for length, flags in struct.iter_unpack(">II", answer):
-                data = bool(flags & 1) if self._context != ALLOCATION else not flags & 2
-                length = min(length, end - start)
-                if last is not None and last.data == data:
-                    last = last._replace(length=last.length + length)
-                else:
-                    if last is not None:
-                        yield last
-                    last = Extent(start, length, data)
-                start += length
-            if not answer:
-                raise NbdError(
-                    f"the NBD server did not report which blocks of disk '{self.export}' are in use"
-                )
-        if last is not None:
-            yield last
+        found = self._status(start, self.size if end is None else end)
+        if self._by_blocks and self._context == ALLOCATION:
+            found = self._with_checked_holes(found)
+        for data, run in itertools.groupby(found, lambda each: each.data):
+            length = sum(each.length for each in run)
+            yield Extent(start, length, data)
+            start += length
 
     def read(self, offset: int, length: int) -> bytes:
         """Returns the bytes of a range. They are held in memory, so read only some MiB at a time."""
-        places = range(offset, offset + length, CHUNK_BYTES)
+        places = list(self._chunks(offset, length))
         while len(self._lanes) < min(LANES, len(places)):
             self._lanes.append(_Connection(self._path, self.export, self._context))
         parts: list[bytes | bytearray] = []
         for first in range(0, len(places), LANES):
             asked = places[first : first + LANES]
-            for lane, at in zip(self._lanes, asked, strict=False):
-                lane.send(_READ, at, min(CHUNK_BYTES, offset + length - at))
+            for lane, chunk in zip(self._lanes, asked, strict=False):
+                lane.send(_READ, *chunk)
             parts += [lane.receive() for lane, _ in zip(self._lanes, asked, strict=False)]
         return b"".join(parts)
 
@@ -130,11 +128,7 @@ class NbdClient:
         Pieces are held in memory, so they should have at most some MiB. Use the client for nothing else until
         the last piece has been returned.
         """
-        chunks = (
-            (at, min(CHUNK_BYTES, piece.offset + piece.length - at))
-            for piece in pieces
-            for at in range(piece.offset, piece.offset + piece.length, CHUNK_BYTES)
-        )
+        chunks = (chunk for piece in pieces for chunk in self._chunks(piece.offset, piece.length))
         count = sum(-(-piece.length // CHUNK_BYTES) for piece in pieces)
         while len(self._lanes) < min(LANES, count // _CHUNKS_PER_LANE):
             self._lanes.append(_Connection(self._path, self.export, self._context))
@@ -149,7 +143,7 @@ class NbdClient:
             ask(lane)
         for piece in pieces:
             parts = []
-            for _ in range(0, piece.length, CHUNK_BYTES):
+            for _ in self._chunks(piece.offset, piece.length):
                 lane = asked.popleft()
                 parts.append(lane.receive())
                 ask(lane)
@@ -198,6 +192,34 @@ class NbdClient:
         """Make all written data durable."""
         self.finish()
         self._lanes[0].ask(_FLUSH, 0, 0)
+
+    def _chunks(self, offset: int, length: int) -> Iterator[tuple[int, int]]:
+        """Returns the offset and the length of each request for a range."""
+        end = offset + length
+        while offset < end:
+            size = min(GRANULARITY - offset % GRANULARITY if self._by_blocks else CHUNK_BYTES, end - offset)
+            yield offset, size
+            offset += size
+
+    def _status(self, start: int, end: int) -> Iterator[Extent]:
+        while start < end:
+            answer = self._lanes[0].ask(_BLOCK_STATUS, start, min(_STATUS_BYTES, end - start))
+            if not answer:
+                raise NbdError(
+                    f"the NBD server did not report which blocks of disk '{self.export}' are in use"
+                )
+            for length, flags in struct.iter_unpack(">II", answer):
+                length = min(length, end - start)
+                yield Extent(start, length, bool(flags & 1) if self._context != ALLOCATION else not flags & 2)
+                start += length
+
+    def _with_checked_holes(self, extents: Iterator[Extent]) -> Iterator[Extent]:
+        for extent in extents:
+            if extent.data:
+                yield extent
+                continue
+            for at, length in self._chunks(extent.offset, extent.length):
+                yield from self._status(at, at + length)
 
     def _send_behind(self, command: int, offset: int, length: int, data: bytes | memoryview = b"") -> None:
         if self._turn == len(self._lanes):

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import fcntl
 import os
+import random
 import shutil
 import signal
 import subprocess
@@ -314,3 +315,21 @@ async def test_firmware_tpm_and_disks_on_every_bus_are_read(reading: Reading) ->
                     await asyncio.to_thread(source.read, 0, source.size)
         assert not [name for name in await block_nodes.present(guest.monitor) if name.startswith("point-")]
         assert await guest.refresh() == "running"
+
+
+@pytest.mark.parametrize("seed", range(3))
+async def test_scattered_writes_and_new_holes_do_not_show_in_the_point(reading: Reading, seed: int) -> None:
+    dice = random.Random(seed)
+    await reading.node.manager.start(100)
+    monitor = reading.node.manager.need_running(100).monitor
+    async with reading.points.take(100, "backup", reading.log) as point:
+        for how in ("-z", "-P 9") * 8:
+            command = (
+                f'qemu-io -d scsi0 "write {how} {dice.randrange(120) * 64}k {dice.choice([4, 64, 192])}k"'
+            )
+            assert not (await monitor.execute("human-monitor-command", {"command-line": command})).strip()
+        then, copy = b"\1" * 4 * MIB + bytes(4 * MIB), bytearray(8 * MIB)
+        with point.disks["scsi0"].open() as source:
+            for at, data in source.read_ahead([each for each in source.extents() if each.data]):
+                copy[at : at + len(data)] = data
+            assert (copy == then, source.read(512, 8 * MIB - 512) == then[512:]) == (True, True)

@@ -52,19 +52,26 @@ class PointDisk:
     socket: Path
     """The NBD server's socket, which only root can use. The export's name is ``key``."""
     record: str = ""
+    by_blocks: bool = False
+    """Whether readers need ``NbdClient``'s option of this name."""
 
     @property
     def incremental(self) -> bool:
         """Whether ``extents`` returns the blocks that changed since the base, instead of those with data."""
         return bool(self.record)
 
+    @property
+    def bitmap(self) -> str:
+        """The NBD context that tells what has changed since the base; empty if that is not known."""
+        return f"qemu:dirty-bitmap:{self.record}" if self.record else ""
+
     def open(self, *, recorded: bool = True) -> NbdClient:
         """Connect to the disk. Several readers may do so at once. Blocks. Raises ``NbdError``.
 
         Without ``recorded``, ``extents`` always tells where there is data.
         """
-        context = f"qemu:dirty-bitmap:{self.record}" if self.record and recorded else ALLOCATION
-        return NbdClient(self.socket, self.key, context)
+        context = self.bitmap if self.record and recorded else ALLOCATION
+        return NbdClient(self.socket, self.key, context, by_blocks=self.by_blocks)
 
 
 @dataclass(slots=True)
@@ -257,7 +264,8 @@ class PointsInTime:
         await running.export(guest, server.fileno(), list(disks), usable)
         server.close()  # only QEMU's copy stays, so readers get an error once QEMU has ended
         path = self._manager.starter.files.path(point.vmid, SOCKET)
-        point.disks.update({key: PointDisk(key, path, usable.get(key, "")) for key in disks})
+        by_blocks = running.mixes_blocks(guest)
+        point.disks.update({key: PointDisk(key, path, usable.get(key, ""), by_blocks) for key in disks})
 
     async def _close(self, opened: _Open, lost: str = "") -> None:
         try:

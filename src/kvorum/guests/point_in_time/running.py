@@ -106,6 +106,16 @@ async def export(guest: RunningGuest, server: int, keys: Sequence[str], records:
     await _execute(monitor, commands)
 
 
+def mixes_blocks(guest: RunningGuest) -> bool:
+    """Returns whether a guest's QEMU may answer a request for several blocks with their present content.
+
+    QEMU 7.2 does so if the first block was overwritten and a later one was not. The package needs QEMU 9, but
+    ``kvorum serve`` also runs on Debian 12.
+    """
+    major = guest.record.version.partition(".")[0]
+    return not major.isdigit() or int(major) < 9
+
+
 async def end(monitor: Monitor) -> None:
     """Remove everything that ``begin`` and ``export`` have added, also those of an earlier daemon.
 
