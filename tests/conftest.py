@@ -11,7 +11,7 @@ settings.load_profile("kvorum")
 UNIT = Path(__file__).parent / "unit"
 SLOW = {
     "access": "access_methods directory_realms files realms",
-    "backup": "live_restore restore restore_test vzdump windows",
+    "backup": "live_restore restic restore restore_test vzdump windows",
     "corosync": "document",
     "described": "exporter schemathesis",
     "guests": "agent changes clone_cut cloudinit consoles contradictions disk_move every_command "
@@ -24,7 +24,7 @@ SLOW = {
     "replication": "boot_tests copies failover over_the_api points run",
     "server": "access_over_tls api downloads ending events faults join_over_tls page spiceproxy strangers "
     "uploads websockets weight",
-    "storage": "directory_snapshots half_made kinds network ovf prune",
+    "storage": "directory_snapshots half_made kinds network ovf prune restic_storage",
     "store": "store_filesystem store_journal store_stall",
 }
 """Modules below ``tests/unit`` that start QEMU, servers or many programs, and take over two seconds each."""

@@ -9,8 +9,10 @@ from typing import TYPE_CHECKING
 
 import pytest
 from lab_cluster import SHARED
+from restic_repository import PASSWORD, create_repository
 from test_migration import GUEST_OS, boot, qmp_status, wait_count
 
+from kvorum.lab.demo import SHARED_MOUNT
 from kvorum.lab.guest import ring
 
 if TYPE_CHECKING:
@@ -96,3 +98,32 @@ def test_a_guest_runs_on_while_it_is_restored(cluster: Cluster, guest: Maker, tm
     other = numbers(cluster, vmid, 1, ring.OTHER_RING_OFFSET_BYTES, tmp_path)
     assert own.missing == other.missing == () and abs(own.last - other.last) <= 1
     cluster.say("n1", "rm", "-f", found[1])
+
+
+def test_an_incremental_backup_is_restored_live_on_another_node(
+    cluster: Cluster, guest: Maker, tmp_path: Path
+) -> None:
+    vmid = guest("n1", *GUEST_OS, "--virtio1", f"{SHARED}:0.0625,format=qcow2")
+    number, repository = str(vmid), cluster.lab.places.shared / f"restic-{vmid}"
+    create_repository(repository)
+    settings = ("--repository", f"{SHARED_MOUNT}/{repository.name}", "--password", PASSWORD, "--shared", "1")
+    cluster.say("n1", "pvesm", "add", "restic", "vault", *settings, "--prune-backups", "keep-last=1")
+    try:
+        boot(cluster, vmid)
+        cluster.say("n1", "vzdump", number, "--storage", "vault")
+        saved = wait_count(cluster, "n1", vmid)
+        said = cluster.say("n1", "vzdump", number, "--storage", "vault")
+        print(said)
+        assert "INFO: backup is incremental" in said and "INFO: pruned 1 backup(s)" in said
+        assert "restic" not in cluster.say("n1", "cat", "/proc/1/mounts")
+        cluster.say("n1", "qm", "stop", number)
+        cluster.say("n1", "qm", "destroy", number)
+        [volume] = re.findall(r"vault:\S+", cluster.say("n2", "pvesm", "list", "vault"))
+        cluster.say("n2", "qmrestore", volume, number, "--live-restore", "1")
+        assert wait_count(cluster, "n2", vmid) > saved - 10
+        cluster.say("n2", "qm", "stop", number)
+    finally:
+        cluster.say("n1", "pvesm", "remove", "vault")
+    own = numbers(cluster, vmid, 0, ring.OWN_RING_OFFSET_BYTES, tmp_path)
+    other = numbers(cluster, vmid, 1, ring.OTHER_RING_OFFSET_BYTES, tmp_path)
+    assert own.missing == other.missing == () and abs(own.last - other.last) <= 1

@@ -197,3 +197,24 @@ def test_a_share_is_added_with_its_user(page: Page, server: Any) -> None:
     expect(page.get_by_role("row", name="win")).to_contain_text("//nas/Data")
     sent = server.world.storage_entries[-1]
     assert (sent["type"], sent["username"], sent["password"]) == ("cifs", "anna", "cat")
+
+
+def test_a_repository_is_added_with_a_repeated_password(page: Page, server: Any) -> None:
+    page.evaluate("location.hash = '#/datacenter/storage'")
+    page.get_by_role("region", name="Storage").get_by_role("button", name="Add").click()
+    page.get_by_role("menuitem", name="restic").click()
+    given = {"storage": "vault", "repository": "s3:nas/a", "username": "key", "server-password": "secret"}
+    for key, value in {**given, "password": "cat", "again": "cut"}.items():
+        page.locator(f"#{key}").fill(value)
+    expect(page.get_by_role("dialog")).to_contain_text("The two passwords are different.")
+    expect(page.get_by_role("dialog").get_by_role("button", name="Add")).to_be_disabled()
+    page.locator("#again").fill("cat")
+    press(page, "Add")
+    expect(page.get_by_role("row", name="vault")).to_contain_text("s3:nas/a")
+    assert server.world.storage_entries[-1] == given | {
+        "type": "restic",
+        "password": "cat",
+        "content": "backup",
+    }
+    page.get_by_role("button", name="Remove vault").click()
+    expect(page.get_by_role("dialog")).to_contain_text("the cluster forgets their password")

@@ -63,6 +63,7 @@ _LISTS = frozenset((
     "vms",
 ))  # fmt: skip
 """Texts that are lists: a repeated option adds to the list."""
+PASSWORDS = ("password", "server-password")
 TYPED = "\0"
 """The value of ``--password`` without a value: the user types it."""
 _LONG_DASHES = "\u2012\u2013\u2014\u2015\u2212"
@@ -160,11 +161,11 @@ def _value(method: MethodEntry, name: str, rest: list[str], about: str) -> str:
     if (
         method.open
         and name not in method.parameters
-        and name != "password"
+        and name not in PASSWORDS
         and not (rest and rest[0][:1] != "-")
     ):
         return "1"
-    if name == "password" and not (rest and not _is_known(method, rest[0])):
+    if name in PASSWORDS and not (rest and not _is_known(method, rest[0])):
         return TYPED
     if not rest:
         raise UsageFailure(f"400 option '{name}' requires an argument", about)

@@ -50,9 +50,9 @@ def confirmed_values(
     return found
 
 
-def typed_password(read: Read | None = None) -> str:
+def typed_password(option: str) -> str:
     """Ask for the password of an option that was given without a value."""
-    return (read or _read)("Enter Password: ")
+    return _read(f"Enter {option.replace('-', ' ').title()}: ")
 
 
 def _lacking(parameter: Parameter, given: Given) -> bool:

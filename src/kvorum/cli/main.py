@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TextIO
 
 from kvorum.cli import local, own_options, small_programs, usage
-from kvorum.cli.arguments import TYPED, Presentation, parse
+from kvorum.cli.arguments import PASSWORDS, TYPED, Presentation, parse
 from kvorum.cli.client import Client, quote
 from kvorum.cli.failures import CommandFailure, UsageFailure, meant
 from kvorum.cli.file_parameters import contents
@@ -145,10 +145,10 @@ class _Run:
             print(local.text(entry.method.path, given.parameters), end="")
             return 0
         given.parameters = contents(self._program, given.parameters)
-        if given.parameters.get("password") == TYPED:
+        for name in (name for name in PASSWORDS if given.parameters.get(name) == TYPED):
             from kvorum.cli.ask import typed_password
 
-            given.parameters["password"] = typed_password()
+            given.parameters[name] = typed_password(name)
         entry = own_options.converted(table, entry, given)
         if given.parameters.get("archive") == "-":
             from kvorum.cli import backup_pipe

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from kvorum.cli.arguments import TYPED, Presentation, read_words
+from kvorum.cli.arguments import PASSWORDS, TYPED, Presentation, read_words
 from kvorum.cli.client import Client, quote
 from kvorum.cli.failures import CallRefused, CommandFailure, UsageFailure
 from kvorum.cli.table import Entry, MethodEntry, Parameter, Table
@@ -96,10 +96,10 @@ def call(
     given = read_words(method, [word for word in words[1:] if word not in ("--noproxy", "-noproxy")], command)
     if given.positions:
         raise UsageFailure("400 too many arguments", command)
-    if given.parameters.get("password") == TYPED:
+    for name in (name for name in PASSWORDS if given.parameters.get(name) == TYPED):
         from kvorum.cli.ask import typed_password
 
-        given.parameters["password"] = typed_password()
+        given.parameters[name] = typed_password(name)
     if bound.get("node") == "localhost":
         bound["node"] = node
     path = "".join(f"/{quote(bound.get(p[1:-1], p))}" for p in segments(method.path))

@@ -48,6 +48,7 @@ PACKAGES = (
     "qemu-utils",
     "fuse3",
     "btrfs-progs",
+    "restic",
     "zfs-fuse",
     "faketime",
     "less",

@@ -59,8 +59,8 @@ _KEYS = frozenset({
     "encryption-key", "export", "fingerprint", "format", "fs-name", "fuse", "is_mountpoint",
     "iscsiprovider", "keyring", "krbd", "lio_tpg", "master-pubkey", "max-protected-backups", "maxfiles",
     "mkdir", "monhost", "mountpoint", "namespace", "nocow", "nodes", "nowritecache", "options",
-    "password", "path", "pool", "port", "portal", "preallocation", "prune-backups", "saferemove",
-    "saferemove-stepsize", "saferemove_throughput", "server", "share", "shared",
+    "password", "path", "pool", "port", "portal", "preallocation", "prune-backups", "repository",
+    "saferemove", "saferemove-stepsize", "saferemove_throughput", "server", "share", "shared",
     "skip-cert-verification", "smbversion", "snapshot-as-volume-chain", "sparse", "subdir",
     "tagged_only", "target", "thinpool", "username", "vgname", "zfs-base-path",
 })  # fmt: skip

@@ -40,8 +40,9 @@ class StorageEntry:
 
     @property
     def content(self) -> tuple[str, ...]:
-        """The allowed types of content, sorted. The default is ``images`` and ``rootdir``."""
-        return tuple(sorted(words(self.options.get("content", "images,rootdir"))))
+        """The allowed types of content, sorted. Without the setting, most kinds allow disks."""
+        default = "backup" if self.type == "restic" else "images,rootdir"
+        return tuple(sorted(words(self.options.get("content", default))))
 
     @property
     def nodes(self) -> frozenset[str]:
@@ -51,7 +52,8 @@ class StorageEntry:
     @property
     def shared(self) -> bool:
         """Whether all its nodes see the same data."""
-        return self.type in NETWORK_TYPES or is_on(self.options.get("shared"))
+        on_server = self.type in NETWORK_TYPES or not self.options.get("repository", "/").startswith("/")
+        return on_server or is_on(self.options.get("shared"))
 
     @property
     def disabled(self) -> bool:

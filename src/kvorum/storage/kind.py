@@ -214,6 +214,10 @@ class StorageKind(ABC):
         Raises ``StorageError`` for an invalid name.
         """
 
+    def location(self, volume: VolumeId) -> str:
+        """Returns the place of a volume for users, even if it is no file. Otherwise like ``path``."""
+        return str(self.path(volume))
+
     @abstractmethod
     def format(self, volume: VolumeId) -> str:
         """Returns the image format of a volume, by its name."""
@@ -245,6 +249,12 @@ class StorageKind(ABC):
 
         Raises ``StorageError`` for a base with linked clones, and for a disk that a QEMU on this node has
         open.
+        """
+
+    async def reclaim(self, say: Callable[[str], None]) -> None:  # noqa: B027  # most kinds need only ``free``
+        """Free the space of removed backups. This may take long, so call it once after several removals.
+
+        Raises ``StorageError``.
         """
 
     def handed_to(self, volume: VolumeId, vmid: int, rest: str = "") -> VolumeId:

@@ -13,8 +13,10 @@ from kvorum.storage.directory import DirectoryStorage
 from kvorum.storage.kind import StorageKind
 from kvorum.storage.network.cifs import CifsStorage
 from kvorum.storage.network.nfs import NfsStorage
+from kvorum.storage.restic.storage import ResticStorage
 from kvorum.storage.zfspool import ZfsPoolStorage
 
 KINDS: Mapping[str, type[StorageKind]] = {
-    kind.type: kind for kind in (BtrfsStorage, CifsStorage, DirectoryStorage, NfsStorage, ZfsPoolStorage)
+    kind.type: kind
+    for kind in (BtrfsStorage, CifsStorage, DirectoryStorage, NfsStorage, ResticStorage, ZfsPoolStorage)
 }

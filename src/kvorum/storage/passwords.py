@@ -1,32 +1,40 @@
-"""The passwords of storages on file servers: priv/storage/NAME.pw, with the line ``password=…``."""
+"""The secrets of storages: files in priv/storage with the line ``password=…``, never in storage.cfg."""
 
 from __future__ import annotations
 
 from kvorum.store import Delete, Operation, Store, Write
 
+_FILES = {
+    "password": ("priv/storage/{}.pw", "priv/{}.cred"),
+    "server-password": ("priv/storage/{}.login",),
+}
+SECRETS = tuple(_FILES)
+"""The settings that are secrets."""
 
-def password_of(store: Store, storage: str) -> str:
-    """Returns the password of a storage, or an empty text.
+
+def password_of(store: Store, storage: str, setting: str = "password") -> str:
+    """Returns a secret of a storage, or an empty text.
 
     An older file priv/NAME.cred may have a line ``username=…``, too. A file may also have only the password.
     """
-    for path in _paths(storage):
+    for path in _paths(storage, setting):
         if (file := store.read(path)) is not None:
-            lines = file.text.splitlines()
+            lines = file.text.removeprefix("\ufeff").splitlines()
             marked = [line.partition("=")[2] for line in lines if line.startswith("password=")]
             return (marked or lines or [""])[0]
     return ""
 
 
-def put_password(storage: str, password: str) -> list[Operation]:
-    """Returns what stores the password of a storage."""
-    return [Write.of(_paths(storage)[0], f"password={password}\n")]
+def put_password(storage: str, password: str, setting: str = "password") -> list[Operation]:
+    """Returns what stores a secret of a storage."""
+    return [Write.of(_paths(storage, setting)[0], f"password={password}\n")]
 
 
-def drop_password(store: Store, storage: str) -> list[Operation]:
-    """Returns what removes the password of a storage, if it has one."""
-    return [Delete(path) for path in _paths(storage) if store.read(path) is not None]
+def drop_passwords(store: Store, storage: str, *secrets: str) -> list[Operation]:
+    """Returns what removes these secrets of a storage, if it has them."""
+    paths = (path for setting in secrets for path in _paths(storage, setting))
+    return [Delete(path) for path in paths if store.read(path) is not None]
 
 
-def _paths(storage: str) -> tuple[str, str]:
-    return f"priv/storage/{storage}.pw", f"priv/{storage}.cred"
+def _paths(storage: str, setting: str) -> list[str]:
+    return [path.format(storage) for path in _FILES[setting]]

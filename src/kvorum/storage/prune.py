@@ -26,8 +26,8 @@ RULES = ("keep-all", "keep-last", *_PERIODS)
 FORM = rf"keep-all=[01]|(?:{'|'.join(RULES[1:])})=[0-9]{{1,4}}(?:,(?:{'|'.join(RULES[1:])})=[0-9]{{1,4}})*"
 """A regular expression for rules."""
 _NAME = re.compile(
-    r"backup/vzdump-(?P<type>qemu|lxc)-(?P<vmid>\d+)-(?P<at>\d{4}_\d\d_\d\d-\d\d_\d\d_\d\d)\.(?:vma|tar|tgz)"
-    r"(?:\.(?:gz|lzo|zst|bz2))?"
+    r"backup/vzdump-(?P<type>qemu|lxc)-(?P<vmid>\d+)-(?P<at>\d{4}_\d\d_\d\d-\d\d_\d\d_\d\d)\."
+    r"(?:(?:vma|tar|tgz)(?:\.(?:gz|lzo|zst|bz2))?|restic)"
 )
 _MOST = 10_000
 

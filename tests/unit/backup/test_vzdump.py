@@ -21,10 +21,10 @@ from stand_ins import Everything
 from kvorum.backup.errors import BackupError
 from kvorum.backup.methods.vzdump import start_job
 from kvorum.backup.vzdump.defaults import BUILT_IN, DefaultsFile
-from kvorum.backup.vzdump.guest import backup_storage
 from kvorum.backup.vzdump.hold import Holds
 from kvorum.backup.vzdump.job import BackupJobs
 from kvorum.backup.vzdump.options import BackupOptions
+from kvorum.backup.vzdump.targets import backup_storage
 from kvorum.backup.worker import client
 from kvorum.core.errors import ParameterError
 from kvorum.core.sections import Section

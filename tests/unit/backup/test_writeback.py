@@ -44,7 +44,7 @@ async def test_restored_disks_of_both_kinds_are_written_early(
                 Disk(device="drive-scsi1", socket=str(place), export="d", image=str(qcow2)),
             ]
             job = Extract(archive=str(archive), disks=disks)
-            await asyncio.to_thread(archives.extract, job, lambda progress: None)
+            await asyncio.to_thread(archives.extract, job, job.archive, lambda progress: None)
     assert started == {str(raw), str(qcow2)}
     for path, format in ((raw, "raw"), (qcow2, "qcow2")):
         image_io(path, format, "read -P 1 0 8M")
@@ -54,4 +54,4 @@ def test_a_disk_that_is_gone_is_named(tmp_path: Path) -> None:
     archive = write_archive(tmp_path / "a.vma.zst", "", {"drive-scsi0": DATA})
     job = Extract(archive=str(archive), disks=[RawDisk(device="drive-scsi0", path=str(tmp_path / "gone"))])
     with pytest.raises(NbdError, match="gone' can't be written: No such file"):
-        archives.extract(job, lambda progress: None)
+        archives.extract(job, job.archive, lambda progress: None)

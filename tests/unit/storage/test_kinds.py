@@ -41,7 +41,7 @@ def mounted_here(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Mounts:
     return Mounts(folder / "notes", table=server.table, run=server.run)
 
 
-@pytest.fixture(params=sorted(KINDS))
+@pytest.fixture(params=sorted(name for name, kind in KINDS.items() if "images" in kind.holds))
 def open_kind(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Open:
     """Opens the kind's storage with more settings; the same data each time."""
     if request.param == "zfspool":

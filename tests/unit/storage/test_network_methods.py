@@ -4,52 +4,15 @@ from __future__ import annotations
 
 import os
 import subprocess
-from collections.abc import Mapping
 from pathlib import Path
 
 import fake_zfs
 import pytest
-from file_server import FileServer
+from storage_api import World
 
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.paths import Paths
-from kvorum.interface import Caller, Identity, Router, Services
-from kvorum.server import packages
-from kvorum.storage import Storages
-from kvorum.storage.network.mounts import Mounts
-from kvorum.store.memory import MemoryStore
 
-ROUTER = Router(packages.methods())
 CIFS = {"type": "cifs", "storage": "win", "server": "192.0.2.11", "share": "Data", "username": "anna"}
-
-
-class Allow:
-    def allowed(self, identity: Identity, path: str, privilege: str) -> bool:
-        return True
-
-    def groups(self, user: str) -> frozenset[str] | None:
-        return frozenset()
-
-
-class World:
-    """A node without tasks."""
-
-    def __init__(self, root: Path) -> None:
-        self.store, services, self.server = MemoryStore("n1"), Services(), FileServer(root)
-        mounts = Mounts(root / "notes", table=self.server.table, run=self.server.run)
-        self.storages = Storages(self.store, Paths.under(root), mounts)
-        services.add(Storages, self.storages)
-        self.caller = Caller(self.store, services, Allow(), None)  # type: ignore[arg-type]
-
-    async def call(self, verb: str, path: str, given: Mapping[str, str] | None = None) -> object:
-        pairs = list((given or {}).items())
-        match = ROUTER.match(verb, path)
-        self.caller.authorise(match, Identity("root@pam"), pairs)
-        return await self.caller.call(match, Identity("root@pam"), pairs)
-
-    def text(self, path: str) -> str | None:
-        file = self.store.read(path)
-        return file.text if file else None
 
 
 @pytest.fixture
@@ -76,7 +39,7 @@ async def test_a_password_is_in_its_own_file_alone_and_goes_with_the_storage(wor
 async def test_a_password_without_a_user_is_refused(world: World) -> None:
     nfs = {"type": "nfs", "storage": "nas", "server": "nas", "export": "/x", "password": "x"}
     for given in ({**CIFS, "username": "", "password": "x"}, nfs):
-        with pytest.raises(ParameterError, match="only a cifs storage with a 'username' can have a password"):
+        with pytest.raises(ParameterError, match="only a cifs storage with a 'username'"):
             await world.call("POST", "/storage", given)
     assert world.text("storage.cfg") is None
 

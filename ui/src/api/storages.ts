@@ -14,6 +14,7 @@ export interface StorageEntry {
   server?: string;
   export?: string;
   share?: string;
+  repository?: string;
   nodes?: string;
   disable?: boolean | number;
 }

@@ -49,6 +49,18 @@ export const deStorage: Shape<typeof enStorage> = {
     deleteText: "Die Datei wird endgültig vom Storage gelöscht.",
     ofGuest: (vmid) => `Gehört zu VM ${vmid}. Löschen Sie sie dort unter Hardware.`,
   },
+  restic: {
+    choice: "restic (inkrementelle Sicherungen)",
+    repository: "Repository",
+    repositoryText: "Ein Verzeichnis, sftp:BENUTZER@HOST:/PFAD, rest:https://HOST/NAME oder s3:HOST/BUCKET. Es wird bei Bedarf angelegt.",
+    password: "Passwort für die Verschlüsselung",
+    passwordText: "Bewahren Sie eine Kopie außerhalb des Clusters auf. Ohne das Passwort lässt sich keine Sicherung wiederherstellen.",
+    again: "Passwort wiederholen",
+    differs: "Die beiden Passwörter stimmen nicht überein.",
+    users: { rest: "Benutzername am Server", s3: "Access Key" },
+    secrets: { rest: "Passwort am Server", s3: "Secret Key" },
+    removeText: "Die Sicherungen bleiben, aber der Cluster löscht ihr Passwort. Stellen Sie sicher, dass Sie eine Kopie davon haben.",
+  },
   storageEntries: {
     add: "Hinzufügen",
     addOf: (kind) => `${kind}-Storage hinzufügen`,

@@ -47,6 +47,18 @@ export const enStorage = {
     deleteText: "The file is deleted from the storage for good.",
     ofGuest: (vmid: number) => `It belongs to VM ${vmid}. Delete it under Hardware of that VM.`,
   },
+  restic: {
+    choice: "restic (incremental backups)",
+    repository: "Repository",
+    repositoryText: "A directory, sftp:USER@HOST:/PATH, rest:https://HOST/NAME or s3:HOST/BUCKET. It is created if it does not exist.",
+    password: "Encryption password",
+    passwordText: "Keep a copy outside of this cluster. Without the password, nobody can restore the backups.",
+    again: "Repeat the password",
+    differs: "The two passwords are different.",
+    users: { rest: "User name at the server", s3: "Access key" },
+    secrets: { rest: "Password at the server", s3: "Secret key" },
+    removeText: "The backups stay, but the cluster forgets their password. Make sure that you have a copy of it.",
+  },
   storageEntries: {
     add: "Add",
     addOf: (kind: string) => `Add ${kind} storage`,

@@ -1,4 +1,4 @@
-/** Datacenter → Storage: the storages of all nodes. Adds directories and file servers. */
+/** Datacenter → Storage: the storages of all nodes. Adds directories, file servers and repositories. */
 
 import { useState } from "react";
 import { Alert, Button, DropdownItem, Spinner } from "@patternfly/react-core";
@@ -12,14 +12,15 @@ import { Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
 import type { Cluster } from "../tree/model";
 import { DirectoryDialog } from "./DirectoryDialog";
+import { ResticDialog } from "./ResticDialog";
 import { ServerDialog } from "./ServerDialog";
 
 export function StoragesTab({ cluster }: { cluster: Cluster }) {
   const t = useText();
   const entries = useStorageEntries();
   const may = useRights()("/storage", "Datastore.Allocate") && cluster.quorate;
-  const [adds, setAdds] = useState<"dir" | "nfs" | "cifs">();
-  const [removes, setRemoves] = useState<string>();
+  const [adds, setAdds] = useState<"dir" | "nfs" | "cifs" | "restic">();
+  const [removes, setRemoves] = useState<StorageEntry>();
   if (!entries.data) {
     return entries.error ? <Alert isInline variant="warning" title={entries.error.message} /> : <Spinner aria-label={t.loading} />;
   }
@@ -31,6 +32,7 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
           <DropdownItem onClick={() => setAdds("dir")}>{t.storageEntries.directory}</DropdownItem>
           <DropdownItem onClick={() => setAdds("nfs")}>NFS</DropdownItem>
           <DropdownItem onClick={() => setAdds("cifs")}>SMB/CIFS</DropdownItem>
+          <DropdownItem onClick={() => setAdds("restic")}>{t.restic.choice}</DropdownItem>
         </Menu>
       }
     >
@@ -45,7 +47,7 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
               <td className="kv-wide">{contentOf(entry, t.files.types)}</td>
               <td className="kv-acts">
                 {may && (
-                  <Button variant="link" isInline aria-label={t.storageEntries.removeOf(entry.storage)} onClick={() => setRemoves(entry.storage)}>
+                  <Button variant="link" isInline aria-label={t.storageEntries.removeOf(entry.storage)} onClick={() => setRemoves(entry)}>
                     {t.storageEntries.remove}
                   </Button>
                 )}
@@ -56,14 +58,15 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
       )}
       {adds === "dir" && <DirectoryDialog nodes={cluster.nodes.map(({ name }) => name)} onClose={() => setAdds(undefined)} />}
       {(adds === "nfs" || adds === "cifs") && <ServerDialog type={adds} node={cluster.nodes.find(({ state }) => state === "online")?.name} onClose={() => setAdds(undefined)} />}
-      {removes !== undefined && <Remove storage={removes} onClose={() => setRemoves(undefined)} />}
+      {adds === "restic" && <ResticDialog onClose={() => setAdds(undefined)} />}
+      {removes !== undefined && <Remove entry={removes} onClose={() => setRemoves(undefined)} />}
     </Panel>
   );
 }
 
 /** Returns the place of a storage's data: a server, or a directory of each node. */
-function placeOf({ server, export: exported, share, path }: StorageEntry): string {
-  if (server === undefined) return path ?? "";
+function placeOf({ server, export: exported, share, path, repository }: StorageEntry): string {
+  if (server === undefined) return repository ?? path ?? "";
   return share === undefined ? `${server}:${exported ?? ""}` : `//${server}/${share}`;
 }
 
@@ -74,7 +77,7 @@ function contentOf({ content }: StorageEntry, words: Readonly<Record<string, str
     .join(", ");
 }
 
-function Remove({ storage, onClose }: { storage: string; onClose: () => void }) {
+function Remove({ entry: { storage, type }, onClose }: { entry: StorageEntry; onClose: () => void }) {
   const t = useText();
   const { attempt, ...state } = useAttempt();
   const submit = () =>
@@ -84,7 +87,7 @@ function Remove({ storage, onClose }: { storage: string; onClose: () => void }) 
     });
   return (
     <Dialog title={t.storageEntries.removeAsk(storage)} attempt={state} submit={t.storageEntries.remove} danger onSubmit={() => void submit()} onClose={onClose}>
-      <p>{t.storageEntries.removeText}</p>
+      <p>{type === "restic" ? t.restic.removeText : t.storageEntries.removeText}</p>
     </Dialog>
   );
 }

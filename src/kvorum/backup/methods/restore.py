@@ -5,6 +5,7 @@ from __future__ import annotations
 from pydantic import Field
 
 from kvorum.backup.restore.restore import Prepared, Restores
+from kvorum.backup.worker.jobs import Archive
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestManager
@@ -20,6 +21,7 @@ from kvorum.guests.restoring import RestoreOptions, Restoring
 from kvorum.interface import Boolean, Command, Context, RootOnly, StorageName, TaskLog, Where, Work, method
 from kvorum.storage import Storages
 from kvorum.storage.prune import named
+from kvorum.storage.restic.storage import ResticStorage
 
 
 class RestoreParameters(GuestPath):
@@ -54,7 +56,7 @@ class RestoreWork(Restoring):
 
     async def work(self, ctx: Context, options: RestoreOptions) -> Work:
         _check_vm(ctx, options)
-        archive = await archive_path(ctx, options.archive)
+        archive = await find_archive(ctx, options.archive)
         prepared = await self._restores.prepare(options, archive, mac_prefix(ctx))
         check_content(ctx, prepared, options.vmid)
         rate = rate_kib_s(ctx, "restore", options.rate_kib_s, prepared.storages)
@@ -65,8 +67,8 @@ class RestoreWork(Restoring):
         return Work("qmrestore", str(options.vmid), run)
 
 
-async def archive_path(ctx: Context, archive: str) -> str:
-    """Return the path of a backup that the caller may read. Its storage has answered.
+async def find_archive(ctx: Context, archive: str) -> Archive:
+    """Return a backup that the caller may read. Its storage has answered.
 
     Raises ``PermissionDenied`` and ``KvorumError``.
     """
@@ -91,6 +93,8 @@ async def archive_path(ctx: Context, archive: str) -> str:
             whose = f"/vms/{owner[1]}, VM.Backup" if owner else f"{place}, Datastore.Allocate"
             raise PermissionDenied(f"Permission check failed ({whose}): '{volume}'")
     kind = ctx.service(Storages).of(volume)
+    if isinstance(kind, ResticStorage):
+        return await kind.snapshot_of(volume)
     path = kind.path(volume)
     await kind.activate()
     return str(path)

@@ -7,7 +7,7 @@ from collections.abc import Collection
 
 from pydantic import Field
 
-from kvorum.backup.methods.restore import archive_path, check_content
+from kvorum.backup.methods.restore import check_content, find_archive
 from kvorum.backup.restore_test.isolation import next_backup
 from kvorum.backup.restore_test.runner import RestoreTests
 from kvorum.core.errors import KvorumError, ParameterError
@@ -46,7 +46,7 @@ async def restore_test(ctx: Context, p: RestoreTestParameters) -> Work:
     """Test a backup: restore it as a VM without a network, start this, and remove it."""
     if p.volume.startswith("/"):
         raise ParameterError({"volume": f"'{p.volume}' is a path; write STORAGE:backup/FILE"})
-    archive = await archive_path(ctx, p.volume)
+    archive = await find_archive(ctx, p.volume)
     volume, tests = VolumeId.parse(p.volume), ctx.service(RestoreTests)
     prepared = await tests.prepare(archive, p.storage or "")
     told = named(str(volume))

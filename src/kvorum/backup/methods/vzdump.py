@@ -12,15 +12,15 @@ from pydantic import Field
 from kvorum.access import read_users
 from kvorum.backup.errors import BackupError
 from kvorum.backup.methods.options import BackupParameters
-from kvorum.backup.methods.restore import archive_path
+from kvorum.backup.methods.restore import find_archive
 from kvorum.backup.methods.restore_test import start_next_test
 from kvorum.backup.restore.plan import CONFIG
 from kvorum.backup.restore_test.isolation import is_test_vm
 from kvorum.backup.vzdump.defaults import BUILT_IN, DEFAULT_STORAGE, BackupDefaults, DefaultsFile
-from kvorum.backup.vzdump.guest import backup_storage
 from kvorum.backup.vzdump.job import BackupJob, BackupJobs
 from kvorum.backup.vzdump.notice import Recipients
 from kvorum.backup.vzdump.options import BackupOptions
+from kvorum.backup.vzdump.targets import backup_storage
 from kvorum.backup.worker import client
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.sections import Section
@@ -139,7 +139,7 @@ async def defaults(ctx: Context, p: DefaultsQuestion) -> BackupDefaults:
         commands=(Command("pvesm extractconfig", "volume", output="text"),))  # fmt: skip
 async def extract_config(ctx: Context, p: ExtractParameters) -> str:
     """Extract configuration from vzdump backup archive."""
-    content = await client.look(await archive_path(ctx, p.volume))
+    content = await client.look(await find_archive(ctx, p.volume))
     return content.configs.get(CONFIG, "")
 
 

@@ -21,7 +21,7 @@ from urllib.parse import quote
 
 from kvorum.backup.restore.plan import Place
 from kvorum.backup.worker import client
-from kvorum.backup.worker.jobs import Serve
+from kvorum.backup.worker.jobs import Archive, Serve
 from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.config import Disk
 from kvorum.guests.disk_move import mirror
@@ -54,7 +54,7 @@ class LiveRestore:
         self._log = log
         self._socket = manager.starter.files.path(config.vmid, "archive")
 
-    async def run(self, archive: str, places: Sequence[Place], rate_kib_s: int, who: str) -> None:
+    async def run(self, archive: Archive, places: Sequence[Place], rate_kib_s: int, who: str) -> None:
         """Start the VM, and return when it needs the archive no more. Raises ``KvorumError``.
 
         After an error, the caller removes the VM.
@@ -73,7 +73,7 @@ class LiveRestore:
         await hooks.run_gently(self._storages, self._config, Phase.POST_START, self._log.line)
 
     @contextlib.asynccontextmanager
-    async def _served(self, archive: str) -> AsyncIterator[None]:
+    async def _served(self, archive: Archive) -> AsyncIterator[None]:
         """Serve the archive's disks at a socket that only the VM's QEMU and root can use."""
         files, resources = self._manager.starter.files, self._manager.starter.resources
         files.prepare()

@@ -20,8 +20,8 @@ from kvorum.backup.errors import BackupError
 from kvorum.backup.restore.live import LiveRestore
 from kvorum.backup.restore.plan import Here, Place, Plan, plan_of
 from kvorum.backup.worker import client
+from kvorum.backup.worker.jobs import Archive, Extract, Notice, Progress, RawDisk
 from kvorum.backup.worker.jobs import Disk as ArchivedDisk
-from kvorum.backup.worker.jobs import Extract, Progress, RawDisk
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestError, GuestManager
@@ -44,8 +44,7 @@ class Prepared:
     """A restore that passed all checks."""
 
     options: RestoreOptions
-    archive: str
-    """The path of the archive."""
+    archive: Archive
     plan: Plan
     targets: Mapping[str, tuple[StorageKind, str]]
     """The storage and the format for each drive, by its key."""
@@ -70,7 +69,9 @@ class Restores:
         self._storages = storages
         self._unfinished = unfinished
 
-    async def prepare(self, options: RestoreOptions, archive: str, mac_prefix: str = MAC_PREFIX) -> Prepared:
+    async def prepare(
+        self, options: RestoreOptions, archive: Archive, mac_prefix: str = MAC_PREFIX
+    ) -> Prepared:
         """Read the archive, and find places for its disks. Raises ``KvorumError``. Changes nothing."""
         await self._check_place(options)
         content = await client.look(archive)
@@ -133,6 +134,12 @@ class Restores:
             )
         return await Removal(self._manager, self._storages, self._unfinished).check(vmid)
 
+    def _source(self, archive: Archive) -> StorageKind | None:
+        """Return the storage of a backup, if it is on one."""
+        if isinstance(archive, str):
+            return self._storages.holding(Path(archive))
+        return self._storages.get(archive.repository.storage)
+
     def _has_storage(self, name: str) -> bool:
         try:
             self._storages.get(name)
@@ -184,7 +191,7 @@ class Restores:
         await self._registry.replace(before, locked, who=who)
         restore = LiveRestore(self._manager, self._storages, locked, self._scratch, log)
         work = restore.run(prepared.archive, prepared.plan.places, rate, who)
-        source = self._storages.holding(Path(prepared.archive))
+        source = self._source(prepared.archive)
         try:
             await (source.while_it_answers(work) if source is not None else work)
         except KvorumError as error:
@@ -210,8 +217,11 @@ class Restores:
             paths.append(kind.path(volume))
         began, told = time.monotonic(), -1
 
-        def said(progress: Progress) -> None:
+        def said(progress: Progress | Notice) -> None:
             nonlocal told
+            if isinstance(progress, Notice):
+                log.line(progress.text)
+                return
             log.progress(progress.done / (progress.total or 1))
             if (percent := 100 * progress.done // (progress.total or 1)) != told:
                 told, seconds = percent, round(time.monotonic() - began)
@@ -227,7 +237,7 @@ class Restores:
                 if place.key in images
             ]
             job = Extract(archive=archive, disks=disks, rate_bytes_s=rate_kib_s * 1024)
-            source = self._storages.holding(Path(archive))
+            source = self._source(archive)
             reading = client.extract(job, said)
             done = await (source.while_it_answers(reading) if source is not None else reading)
         share = 100 * done.zero / (done.total or 1)

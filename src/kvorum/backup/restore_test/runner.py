@@ -13,6 +13,7 @@ from kvorum.backup.errors import BackupError
 from kvorum.backup.restore.restore import Prepared, Restores
 from kvorum.backup.restore_test import boot
 from kvorum.backup.restore_test.isolation import FIRST_ID, IDS, isolated, lacking
+from kvorum.backup.worker.jobs import Archive
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestError, GuestManager
@@ -43,10 +44,10 @@ class RestoreTests:
         self._vms = boot.TestVms(manager, removal, directory)
         self.left = self._vms.left
 
-    async def prepare(self, archive: str, storage: str = "") -> Prepared:
+    async def prepare(self, archive: Archive, storage: str = "") -> Prepared:
         """Read a backup's content, and find places for its disks. Raises ``KvorumError``. Changes nothing."""
         vmid = FIRST_ID + secrets.randbelow(IDS)
-        prepared = await self._restores.prepare(RestoreOptions(vmid, archive, storage), archive)
+        prepared = await self._restores.prepare(RestoreOptions(vmid, str(archive), storage), archive)
         return replace(prepared, plan=isolated(prepared.plan, f"{_NAME}-{vmid}"))
 
     async def run(

@@ -2,22 +2,19 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import time
 import uuid
-from dataclasses import dataclass, replace
-from pathlib import Path
 
-from kvorum.backup.errors import BackupError
 from kvorum.backup.restore.plan import CONFIG, FIREWALL
 from kvorum.backup.vzdump.hold import Hold, Holds
 from kvorum.backup.vzdump.hook import HookScript
 from kvorum.backup.vzdump.options import BackupOptions, notes
 from kvorum.backup.vzdump.report import InfoLog, ProgressLines
+from kvorum.backup.vzdump.targets import Target, target_of
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Disk as PackedDisk
-from kvorum.backup.worker.jobs import Pack, Packed
+from kvorum.backup.worker.jobs import Packed
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestManager
@@ -25,29 +22,12 @@ from kvorum.guests.config import Disk
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.point_in_time import PointInTime, PointsInTime
-from kvorum.storage import StorageError, StorageKind, Storages, prune
+from kvorum.storage import Storages, prune
 
 log = logging.getLogger(__name__)
 
 _NOT_KEPT = frozenset({"lock", "parent", "runningcpu", "runningmachine", "vmstate"})
-_NAME = "vzdump-qemu-{}-{}.vma"
 PURPOSE = "backup"
-
-
-@dataclass(frozen=True, slots=True)
-class Target:
-    """The destination of one backup."""
-
-    path: Path
-    volume: VolumeId | None
-    """``None`` if the directory belongs to no storage."""
-    size: int = 0
-    """The size of the whole file in bytes."""
-
-    @property
-    def log(self) -> Path:
-        """The file with the guest's part of the log."""
-        return self.path.with_name(f"{self.path.name.partition('.vma')[0]}.log")
 
 
 class GuestBackups:
@@ -61,8 +41,8 @@ class GuestBackups:
 
     async def make(
         self, vmid: int, options: BackupOptions, hook: HookScript, log: InfoLog, who: str
-    ) -> Target:
-        """Back up a guest. Returns the destination of the backup. Raises ``KvorumError``."""
+    ) -> tuple[Target, int]:
+        """Back up a guest. Returns the destination, and the bytes written there. Raises ``KvorumError``."""
         running = self._manager.running(vmid) is not None
         config = self._manager.registry.config(vmid)
         log.line(f"status = {'running' if running else 'stopped'}")
@@ -70,9 +50,9 @@ class GuestBackups:
         _tell_disks(config, log)
         log.line(f"backup mode: {options.mode if running else 'stop'}")
         log.line(f"ionice priority: {options.ionice}")
-        target = await self.target(vmid, options)
+        target = await target_of(self._storages, vmid, options)
         words = options.mode, str(vmid)
-        async with self._holds.hold(vmid, f"{target.path}.part", options.storage, who) as hold:
+        async with self._holds.hold(vmid, target.unfinished, options.storage, who) as hold:
             await hook.run("pre-stop", *words)
             began = time.monotonic()
             stopped = running and options.mode == "stop"
@@ -80,11 +60,13 @@ class GuestBackups:
                 log.line("stopping virtual guest")
                 await hold.has_to_start(True)
                 await self._manager.shutdown(vmid, timeout=options.stopwait_s, skiplock=True, say=log.line)
-            log.line(f"creating vzdump archive '{target.path}'")
+            log.line(f"creating vzdump archive '{target.name}'")
             await hook.run("pre-restart", *words)
             if stopped:
                 await self._manager.start(vmid, skiplock=True, paused=True, say=log.line)
-            async with self._points.take(vmid, PURPOSE, log, wanted=_is_included) as point:
+            async with self._points.take(
+                vmid, PURPOSE, log, wanted=_is_included, tracker=target.tracker, base=target.base
+            ) as point:
                 log.line(f"started backup task '{uuid.uuid4()}'")
                 if stopped:
                     await self._let_go_on(vmid, hold)
@@ -95,41 +77,12 @@ class GuestBackups:
                     log.line(f"resuming VM again{pause}")
                 await hook.run("post-restart", *words)
                 lines = ProgressLines(log)
-                packed = await self._pack(self._job(point, target, options), options.storage, lines)
+                packed = await self._pack(point, target, lines)
             lines.end(packed)
-        return replace(target, size=packed.file_bytes)
-
-    async def target(self, vmid: int, options: BackupOptions) -> Target:
-        """Return the destination of a backup that starts now. Raises ``BackupError`` and ``StorageError``."""
-        name = _NAME.format(vmid, time.strftime("%Y_%m_%d-%H_%M_%S"))
-        name += f".{options.compress}" if options.compress else ""
-        if not options.storage:
-            folder = Path(options.dumpdir)
-            if not await asyncio.to_thread(folder.is_dir):
-                raise BackupError(f"dumpdir: the directory '{folder}' does not exist")
-            return Target(folder / name, None)
-        kind = backup_storage(self._storages, options.storage)
-        await kind.activate()
-        volume = VolumeId(options.storage, f"backup/{name}")
-        return Target(kind.path(volume), volume)
-
-    async def annotate(
-        self, config: GuestConfig, target: Target, options: BackupOptions, log: InfoLog
-    ) -> None:
-        """Add notes and protection to a finished backup."""
-        if target.volume is None or not (options.notes_template or options.protected):
-            return
-        store = self._manager.store
-        values = {
-            "cluster": store.membership.cluster or "standalone node",
-            "guestname": config.name,
-            "node": store.node,
-            "vmid": str(config.vmid),
-        }
-        if options.notes_template:
-            log.line("adding notes to backup")
-        text = notes(options.notes_template, values) or None
-        await self._storages.of(target.volume).annotate(target.volume, text, options.protected or None)
+            if options.notes_template:
+                log.line("adding notes to backup")
+            await target.complete(point.id, packed, self._notes(config, options))
+        return target, packed.file_bytes
 
     async def prune(self, vmid: int, options: BackupOptions, log: InfoLog) -> None:
         """Remove the guest's backups that the retention rules don't keep."""
@@ -146,10 +99,33 @@ class GuestBackups:
                 removed += 1
         log.line(f"pruned {removed} backup(s) not covered by keep-retention policy")
 
-    async def _pack(self, job: Pack, storage: str, lines: ProgressLines) -> Packed:
-        """Write the archive while its storage answers. Raises ``KvorumError``."""
+    async def reclaim(self, options: BackupOptions, log: InfoLog) -> None:
+        """Free the space of the backups that a job has removed. A failure only causes a warning."""
+        try:
+            if options.storage:
+                await self._storages.get(options.storage).reclaim(log.line)
+        except KvorumError as error:
+            log.warn(f"can't free the space of removed backups: {error}")
+
+    def _notes(self, config: GuestConfig, options: BackupOptions) -> str:
+        store = self._manager.store
+        values = {
+            "cluster": store.membership.cluster or "standalone node",
+            "guestname": config.name,
+            "node": store.node,
+            "vmid": str(config.vmid),
+        }
+        return notes(options.notes_template, values)
+
+    async def _pack(self, point: PointInTime, target: Target, lines: ProgressLines) -> Packed:
+        """Write the backup while its storage answers. Raises ``KvorumError``."""
+        job, storage = target.job(point.id, *self._content(point)), target.options.storage
         packing = client.pack(job, lines.said, self._put_behind_guests)
-        return await (self._storages.get(storage).while_it_answers(packing) if storage else packing)
+        try:
+            return await (self._storages.get(storage).while_it_answers(packing) if storage else packing)
+        except KvorumError as error:
+            await target.failed(error, lines.log)
+            raise
 
     async def _put_behind_guests(self, pid: int) -> None:
         """Have a worker slow down the guests as little as possible. A failure is only logged."""
@@ -162,24 +138,23 @@ class GuestBackups:
         await self._manager.resume(vmid, skiplock=True)
         await hold.has_to_start(False)
 
-    def _job(self, point: PointInTime, target: Target, options: BackupOptions) -> Pack:
+    def _content(self, point: PointInTime) -> tuple[dict[str, str], list[PackedDisk]]:
+        """Returns the configuration files and the disks of a backup."""
         firewall = self._manager.store.read(f"firewall/{point.vmid}.fw")
         devices = {key: f"drive-{key}{'-backup' if key == 'tpmstate0' else ''}" for key in point.disks}
         configs = {CONFIG: self._text(point.config, devices)}
         if firewall is not None:
             configs[FIREWALL] = firewall.text
-        return Pack(
-            archive=str(target.path),
-            configs=configs,
-            disks=[
-                PackedDisk(device=devices[key], socket=str(disk.socket), export=key)
-                for key, disk in point.disks.items()
-            ],
-            compress=options.compress,
-            threads=options.threads,
-            rate_bytes_s=options.rate_kib_s * 1024,
-            ionice=options.ionice,
-        )
+        return configs, [
+            PackedDisk(
+                device=devices[key],
+                socket=str(disk.socket),
+                export=key,
+                bitmap=disk.bitmap,
+                by_blocks=disk.by_blocks,
+            )
+            for key, disk in point.disks.items()
+        ]
 
     def _text(self, config: GuestConfig, devices: dict[str, str]) -> str:
         """Return the configuration, with a comment about the place of each disk in the archive."""
@@ -192,17 +167,6 @@ class GuestBackups:
         settings = {key: value for key, value in config.settings.items() if key not in _NOT_KEPT}
         text = {**settings, "description": comments} if comments else settings
         return GuestConfig.parse(config.vmid, "").edit(text).document.render()
-
-
-def backup_storage(storages: Storages, name: str) -> StorageKind:
-    """Returns a storage for backups. Raises ``StorageError`` if it does not exist or does not allow them."""
-    kind = storages.get(name)
-    if "backup" not in kind.entry.content:
-        raise StorageError(
-            f"storage '{kind.id}' does not allow backups; to allow them, run: pvesm set {kind.id} "
-            f"--content {','.join((*kind.entry.content, 'backup'))}"
-        )
-    return kind
 
 
 def _is_included(key: str, disk: Disk) -> bool:

@@ -29,7 +29,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
 
     vmid: int
     file: str
-    """The path of the archive until it is complete."""
+    """The path of the archive until it is complete; empty if the backup is no file."""
     storage: str = ""
     """The storage with the file, or an empty text if there is none."""
     start: bool = False
@@ -92,6 +92,8 @@ class Holds:
                 await self._manager.start(record.vmid)
             else:
                 await self._manager.resume(record.vmid)
+        if not record.file:
+            return
         if record.storage in (entry.id for entry in self._storages.config().entries):
             await self._storages.get(record.storage).activate()  # else the file seems to be missing
         await asyncio.to_thread(programs.run, ("rm", "--force", "--", record.file), REMOVE_DEADLINE_S)

@@ -10,12 +10,13 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 
 from kvorum.backup.errors import BackupError
-from kvorum.backup.vzdump.guest import GuestBackups, Target
+from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.backup.vzdump.hook import HookScript
 from kvorum.backup.vzdump.news import BackupNews
 from kvorum.backup.vzdump.notice import Recipients, Result
 from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.backup.vzdump.report import InfoLog, clock_time
+from kvorum.backup.vzdump.targets import Target
 from kvorum.core.errors import KvorumError
 from kvorum.guests import GuestManager
 from kvorum.interface import TaskLog
@@ -88,6 +89,8 @@ class BackupJobs:
                 await hook.run("job-start")
                 for vmid in job.vmids:
                     results.append(await self._one(vmid, options, task_log, who))
+                if any(each.file for each in results):
+                    await self._backups.reclaim(options, log)
                 await hook.run("job-end")
             except BaseException:
                 with contextlib.suppress(KvorumError):
@@ -127,10 +130,9 @@ class BackupJobs:
             place = {"STOREID": options.storage, "DUMPDIR": options.dumpdir, "HOSTNAME": config.name}
             hook = HookScript(options.script, log.line, {"VMTYPE": "qemu", **place})
             await hook.run("backup-start", *words)
-            target = await self._backups.make(vmid, options, hook, log, who)
-            await self._backups.annotate(config, target, options, log)
+            target, size = await self._backups.make(vmid, options, hook, log, who)
             await self._backups.prune(vmid, options, log)
-            await hook.run("backup-end", *words, TARGET=str(target.path), TARFILE=str(target.path))
+            await hook.run("backup-end", *words, TARGET=target.name, TARFILE=target.name)
             log.line(f"Finished Backup of VM {vmid} ({clock_time(time.monotonic() - began)})")
             log.line(f"Backup finished at {_now()}")
             well = True
@@ -147,7 +149,7 @@ class BackupJobs:
         if well and self._news is not None:
             await self._news.saved(vmid, at)
         await self._keep_log(target, log, hook, words)
-        file, size = (str(target.path), target.size) if well and target is not None else ("", 0)
+        file, size = (target.name, size) if well and target is not None else ("", 0)
         return Result(vmid, name, time.monotonic() - began, tuple(log.kept), file, size)
 
     async def _keep_log(

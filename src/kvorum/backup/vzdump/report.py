@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from kvorum.backup.worker.jobs import Packed, Progress
+from kvorum.backup.worker.jobs import Notice, Packed, Progress
 from kvorum.interface import TaskLog
 
 _GIB, _MIB = 1 << 30, 1 << 20
@@ -60,17 +60,23 @@ class ProgressLines:
     def __post_init__(self) -> None:
         self._began = self._last = self.clock()
 
-    def said(self, progress: Progress) -> None:
+    def said(self, progress: Progress | Notice) -> None:
         """Process a report of the worker."""
+        if isinstance(progress, Notice):
+            self.log.line(progress.text)
+            return
         self.log.progress(progress.done / (progress.total or 1))
         if self.clock() - self._last >= SAY_EVERY_S:
             self._line(progress)
 
     def end(self, packed: Packed) -> None:
         """Log the result of the backup."""
-        self._line(Progress(done=packed.total, total=packed.total, zero=packed.zero))
+        self._line(Progress(done=packed.total, total=packed.total, zero=packed.zero, reused=packed.reused))
         if share := round(100 * packed.zero / (packed.total or 1)):
             self.log.line(f"backup is sparse: {size(packed.zero)} ({share}%) total zero data")
+        if packed.reused:
+            share = 100 * packed.reused // packed.total
+            self.log.line(f"backup is incremental: {size(packed.reused)} ({share}%) unchanged data")
         seconds = max(1, round(self.clock() - self._began))
         rate = size(packed.total / seconds)
         self.log.line(f"transferred {packed.total / _GIB:.2f} GiB in {seconds} seconds ({rate}/s)")
@@ -79,7 +85,7 @@ class ProgressLines:
         self.log.line(f"archive file size: {shown}")
 
     def _line(self, progress: Progress) -> None:
-        now, data = self.clock(), progress.done - progress.zero
+        now, data = self.clock(), progress.done - progress.zero - progress.reused
         passed = max(now - self._last, 0.001)
         read, written = (progress.done - self._done) / passed, max(0, data - self._data) / passed
         percent = 100 * progress.done // (progress.total or 1) if progress.total else 100

@@ -13,8 +13,9 @@ import threading
 
 import msgspec
 
+from kvorum.backup.restic import reading
 from kvorum.backup.worker import archives, packing, serving
-from kvorum.backup.worker.jobs import Extract, Failed, Job, Look, Pack, Report, Serve
+from kvorum.backup.worker.jobs import Extract, Failed, Job, Look, Pack, Report, Save, Serve
 from kvorum.core.errors import KvorumError
 from kvorum.guests.nbd import NbdError
 
@@ -33,14 +34,22 @@ def main() -> int:
 
 def _do(job: Job) -> Report:
     match job:
-        case Look():
-            return archives.look(job, _say)
-        case Extract():
-            return archives.extract(job, _say)
-        case Serve():
-            return serving.serve(job, _say)
+        case Look(archive=archive):
+            return archives.look(archive) if isinstance(archive, str) else reading.look(archive)
+        case Extract(archive=archive):
+            if isinstance(archive, str):
+                return archives.extract(job, archive, _say)
+            return reading.extract(job, archive, _say)
+        case Serve(archive=archive):
+            if isinstance(archive, str):
+                return serving.serve(job, archive, _say)
+            return reading.serve(job, archive, _say)
         case Pack():
             return packing.pack(job, _say)
+        case Save():
+            from kvorum.backup.restic import writing  # FUSE takes long to load
+
+            return writing.save(job, _say)
 
 
 def _say(report: Report) -> None:

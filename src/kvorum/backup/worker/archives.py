@@ -11,35 +11,30 @@ from kvorum.backup.archive.compression import unpacked
 from kvorum.backup.archive.reader import ArchiveReader
 from kvorum.backup.archive.windows import has_random_access
 from kvorum.backup.errors import BackupError
-from kvorum.backup.worker.jobs import Content, Disk, Extract, Extracted, Look, Progress, RawDisk, Serving
+from kvorum.backup.worker.jobs import Content, Disk, Extract, Extracted, Notice, Progress, RawDisk, Serving
 from kvorum.backup.worker.raw_disk import RawWriter
 from kvorum.backup.worker.writeback import Writeback
 from kvorum.guests.nbd import NbdClient, NbdError
 
 SAY_EVERY_S = 1.0
-Say = Callable[[Progress | Serving], None]
+Say = Callable[[Progress | Notice | Serving], None]
 
 
-def look(job: Look, say: Say) -> Content:
+def look(path: str) -> Content:
     """Read an archive's header."""
-    with opened(job.archive) as archive:
+    with opened(path) as archive:
         header = archive.header
     return Content(
         configs={name: content.decode(errors="replace") for name, content in header.configs.items()},
         devices={device.name: device.size_bytes for device in header.devices},
         created=header.created,
-        random_access=has_random_access(Path(job.archive)),
+        random_access=has_random_access(Path(path)),
     )
 
 
-def extract(job: Extract, say: Say) -> Extracted:
+def extract(job: Extract, path: str, say: Say) -> Extracted:
     """Write an archive's disks."""
-    with contextlib.ExitStack() as stack:
-        archive = stack.enter_context(opened(job.archive))
-        clients: dict[str, _Target] = {}
-        for disk in job.disks:
-            clients[disk.device] = writer = _Target(disk)
-            stack.callback(writer.close)
+    with opened(path) as archive, new_disks(job) as clients:
         devices = archive.header.devices
         targets = {each.number: clients[each.name] for each in devices if each.name in clients}
         pace = Pace(sum(each.size_bytes for each in devices), job.rate_bytes_s, say)
@@ -49,12 +44,20 @@ def extract(job: Extract, say: Say) -> Extracted:
                 if target is not None and (data := run.data[: max(0, target.size - run.offset)]):
                     target.write(run.offset, data)
             pace.step(extent.size, extent.size - sum(len(run.data) for run in extent.runs))
-        for client in clients.values():
-            client.flush()
         return Extracted(total=pace.total, zero=min(pace.zero, pace.total), missing=archive.missing())
 
 
-class _Target:
+@contextlib.contextmanager
+def new_disks(job: Extract) -> Iterator[dict[str, NewDisk]]:
+    """Open the disks to restore, by their names in the archive. They are durable when the context ends."""
+    with contextlib.ExitStack() as stack:
+        disks = {disk.device: stack.enter_context(contextlib.closing(NewDisk(disk))) for disk in job.disks}
+        yield disks
+        for disk in disks.values():
+            disk.flush()
+
+
+class NewDisk:
     """A new disk. Raises ``NbdError``."""
 
     def __init__(self, disk: Disk | RawDisk) -> None:
@@ -62,7 +65,7 @@ class _Target:
         if isinstance(disk, RawDisk):
             self._writer, path = RawWriter(disk.path), disk.path
         else:
-            self._writer, path = NbdClient(disk.socket, disk.export), disk.image
+            self._writer, path = disk.open(), disk.image
         self.size = self._writer.size
         try:
             self._writeback = Writeback(path)
@@ -113,9 +116,18 @@ class Pace:
         self.zero = 0
         self._done = 0
         self._data = 0
+        self._reused = 0
         self._rate = rate_bytes_s
         self._say = say
         self._began = self._said = time.monotonic()
+
+    def skip(self, *, zero: int, reused: int = 0) -> None:
+        """Record bytes that need not be read."""
+        self._done, self.zero, self._reused = (
+            self._done + zero + reused,
+            self.zero + zero,
+            self._reused + reused,
+        )
 
     def step(self, size: int, zero: int) -> None:
         """Record ``size`` more bytes. The ``zero`` bytes among them don't count for the rate."""
@@ -125,4 +137,5 @@ class Pace:
             time.sleep(ahead)
         if now - self._said >= SAY_EVERY_S:
             self._said = now
-            self._say(Progress(done=min(self._done, self.total), total=self.total, zero=self.zero))
+            done = min(self._done, self.total)
+            self._say(Progress(done=done, total=self.total, zero=self.zero, reused=self._reused))

@@ -14,16 +14,19 @@ import msgspec
 
 from kvorum.backup.errors import BackupError
 from kvorum.backup.worker.jobs import (
+    Archive,
     Content,
     Extract,
     Extracted,
     Failed,
     Job,
     Look,
+    Notice,
     Pack,
     Packed,
     Progress,
     Report,
+    Save,
     Serve,
     Serving,
 )
@@ -40,10 +43,11 @@ _ENVIRONMENT = {
 }
 _MOST_LINE_BYTES = 64 << 20
 """One line may have all configurations of an archive."""
+OnReport = Callable[[Progress | Notice], None]
 R = TypeVar("R", Content, Extracted, Packed, Serving)
 
 
-async def look(archive: str) -> Content:
+async def look(archive: Archive) -> Content:
     """Return an archive's content. Raises ``BackupError``, also if its storage does not answer."""
     try:
         async with asyncio.timeout(LOOK_DEADLINE_S):
@@ -54,19 +58,17 @@ async def look(archive: str) -> Content:
         ) from None
 
 
-async def extract(job: Extract, said: Callable[[Progress], None]) -> Extracted:
+async def extract(job: Extract, said: OnReport) -> Extracted:
     """Write an archive's disks. Raises ``BackupError``."""
     return await _run(job, Extracted, said)
 
 
-async def pack(
-    job: Pack, said: Callable[[Progress], None], started: Callable[[int], Awaitable[None]]
-) -> Packed:
+async def pack(job: Pack | Save, said: OnReport, started: Callable[[int], Awaitable[None]]) -> Packed:
     """Write an archive. Raises ``BackupError``, and ``NbdError`` if a disk can't be read.
 
     ``started`` is called with the worker's pid before it begins.
     """
-    async with _worker() as process:
+    async with _worker(job) as process:
         await started(process.pid)
         return await _ask(process, job, Packed, said)
 
@@ -74,19 +76,17 @@ async def pack(
 @contextlib.asynccontextmanager
 async def served(job: Serve) -> AsyncIterator[None]:
     """Serve an archive's disks while the context is open. Raises ``BackupError``."""
-    async with _worker() as process:
+    async with _worker(job) as process:
         await _ask(process, job, Serving, lambda progress: None)
         yield
 
 
-async def _run(job: Job, wanted: type[R], said: Callable[[Progress], None]) -> R:
-    async with _worker() as process:
+async def _run(job: Job, wanted: type[R], said: OnReport) -> R:
+    async with _worker(job) as process:
         return await _ask(process, job, wanted, said)
 
 
-async def _ask(
-    process: asyncio.subprocess.Process, job: Job, wanted: type[R], said: Callable[[Progress], None]
-) -> R:
+async def _ask(process: asyncio.subprocess.Process, job: Job, wanted: type[R], said: OnReport) -> R:
     """Give a worker its job, and return the report that was wanted. Raises ``BackupError``."""
     assert process.stdin is not None and process.stdout is not None
     process.stdin.write(msgspec.json.encode(job) + b"\n")
@@ -94,7 +94,7 @@ async def _ask(
         report = cast(Report, msgspec.json.decode(line, type=Report))
         if isinstance(report, Failed):
             raise NbdError(report.cause) if report.disk else BackupError(report.cause)
-        if isinstance(report, Progress):
+        if isinstance(report, Progress | Notice):
             said(report)
         if isinstance(report, wanted):
             return report
@@ -103,9 +103,10 @@ async def _ask(
 
 
 @contextlib.asynccontextmanager
-async def _worker() -> AsyncIterator[asyncio.subprocess.Process]:
+async def _worker(job: Job) -> AsyncIterator[asyncio.subprocess.Process]:
     """Start a worker, and kill it with its children at the end of the context."""
     process = await asyncio.create_subprocess_exec(
+        *_isolation(job),
         sys.executable,
         "-m",
         "kvorum.backup.worker",
@@ -123,3 +124,13 @@ async def _worker() -> AsyncIterator[asyncio.subprocess.Process]:
         with contextlib.suppress(TimeoutError):
             # A process that is blocked by a dead storage can't end before the storage returns.
             await asyncio.wait_for(process.wait(), END_S)
+
+
+def _isolation(job: Job) -> tuple[str, ...]:
+    """Returns the command that gives a worker for restic its own mount namespace.
+
+    No other process sees the guest's data there, and the mounts vanish however the worker ends.
+    """
+    if not isinstance(job, Save) and isinstance(job.archive, str):
+        return ()
+    return ("unshare", "--mount", "--propagation=slave", *(("--map-root-user",) if os.geteuid() else ()))

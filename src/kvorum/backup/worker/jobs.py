@@ -6,6 +6,12 @@ from typing import Literal
 
 import msgspec
 
+from kvorum.guests.nbd import ALLOCATION, NbdClient
+from kvorum.storage.restic.repository import Repository, Snapshot
+
+Archive = str | Snapshot
+"""A backup: the path of its file, or its snapshot in a repository."""
+
 
 class Disk(msgspec.Struct, frozen=True, kw_only=True, tag="nbd"):
     """A disk that is served over NBD."""
@@ -16,6 +22,13 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True, tag="nbd"):
     export: str
     image: str = ""
     """The path of the image that the server writes. Only for ``Extract``."""
+    bitmap: str = ""
+    """The NBD context that tells what has changed since the base. Only for ``Save``."""
+    by_blocks: bool = False
+
+    def open(self, context: str = ALLOCATION) -> NbdClient:
+        """Connect to the disk. Blocks. Raises ``NbdError``."""
+        return NbdClient(self.socket, self.export, context, by_blocks=self.by_blocks)
 
 
 class RawDisk(msgspec.Struct, frozen=True, kw_only=True, tag="raw"):
@@ -28,13 +41,13 @@ class RawDisk(msgspec.Struct, frozen=True, kw_only=True, tag="raw"):
 class Look(msgspec.Struct, frozen=True, kw_only=True, tag="look"):
     """Return an archive's content."""
 
-    archive: str
+    archive: Archive
 
 
 class Extract(msgspec.Struct, frozen=True, kw_only=True, tag="extract"):
     """Write an archive's disks to disks that read as zeros. Disks that are not named are left out."""
 
-    archive: str
+    archive: Archive
     disks: list[Disk | RawDisk]
     rate_bytes_s: int = 0
 
@@ -42,21 +55,24 @@ class Extract(msgspec.Struct, frozen=True, kw_only=True, tag="extract"):
 class Serve(msgspec.Struct, frozen=True, kw_only=True, tag="serve"):
     """Serve an archive's disks by NBD until the worker is ended. Each export has the name of its device."""
 
-    archive: str
+    archive: Archive
     socket: str
 
 
-class Pack(msgspec.Struct, frozen=True, kw_only=True, tag="pack"):
-    """Write an archive, read it back to check it, and rename it to its final name."""
-
-    archive: str
+class _Writing(msgspec.Struct, frozen=True, kw_only=True):
     configs: dict[str, str]
     disks: list[Disk]
-    compress: Literal["", "zst", "gz", "lzo"] = "zst"
     threads: int = 1
     rate_bytes_s: int = 0
     ionice: int = 7
     """The best-effort I/O priority from 0 to 7, or 8 to use the disk only when it is idle."""
+
+
+class Pack(_Writing, frozen=True, kw_only=True, tag="pack"):
+    """Write an archive, read it back to check it, and rename it to its final name."""
+
+    archive: str
+    compress: Literal["", "zst", "gz", "lzo"] = "zst"
 
     @property
     def unfinished(self) -> str:
@@ -64,7 +80,17 @@ class Pack(msgspec.Struct, frozen=True, kw_only=True, tag="pack"):
         return f"{self.archive}.part"
 
 
-Job = Look | Extract | Serve | Pack
+class Save(_Writing, frozen=True, kw_only=True, tag="save"):
+    """Write a data snapshot to a repository, and read it back to check it."""
+
+    repository: Repository
+    volume: str
+    tags: list[str]
+    base: str = ""
+    """The snapshot at whose point in time the disks' bitmaps begin."""
+
+
+Job = Look | Extract | Serve | Pack | Save
 
 
 class Content(msgspec.Struct, frozen=True, kw_only=True, tag="content"):
@@ -85,6 +111,14 @@ class Progress(msgspec.Struct, frozen=True, kw_only=True, tag="progress"):
     total: int
     zero: int = 0
     """The bytes that are zero."""
+    reused: int = 0
+    """The bytes that were not read, because the last backup has them."""
+
+
+class Notice(msgspec.Struct, frozen=True, kw_only=True, tag="notice"):
+    """A line for the task's log."""
+
+    text: str
 
 
 class Extracted(msgspec.Struct, frozen=True, kw_only=True, tag="extracted"):
@@ -106,6 +140,8 @@ class Packed(msgspec.Struct, frozen=True, kw_only=True, tag="packed"):
     total: int
     zero: int
     file_bytes: int
+    """The size of the file, or what was added to the repository."""
+    reused: int = 0
 
 
 class Failed(msgspec.Struct, frozen=True, kw_only=True, tag="failed"):
@@ -117,4 +153,4 @@ class Failed(msgspec.Struct, frozen=True, kw_only=True, tag="failed"):
 
 
 Result = Content | Extracted | Serving | Packed
-Report = Progress | Failed | Result
+Report = Progress | Notice | Failed | Result

@@ -35,7 +35,7 @@ def pack(job: Pack, say: Say) -> Packed:
     unfinished, archive = Path(job.unfinished), Path(job.archive)
     try:
         with contextlib.ExitStack() as stack:
-            clients = [stack.enter_context(NbdClient(each.socket, each.export)) for each in job.disks]
+            clients = [stack.enter_context(each.open()) for each in job.disks]
             with _private(unfinished) as file:
                 pace = _write(job, clients, file, say)
                 file.flush()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from kvorum.backup.archive.header import Device
@@ -29,11 +29,16 @@ class ArchivedDisk(nbd_server.ReadOnlyDisk):
         return self._archive.ranges(self._number, offset, min(length, WINDOW_BYTES))
 
 
-def serve(job: Serve, say: Say) -> Serving:
+def serve(job: Serve, path: str, say: Say) -> Serving:
     """Serve the archive's disks until the process is ended. Raises ``BackupError``."""
-    with named_errors(job.archive):
-        archive = ArchiveWindows(Path(job.archive))
+    with named_errors(path):
+        archive = ArchiveWindows(Path(path))
     disks = {device.name: ArchivedDisk(archive, device) for device in archive.header.devices}
+    return serve_disks(job, disks, say)
+
+
+def serve_disks(job: Serve, disks: Mapping[str, nbd_server.ReadOnlyDisk], say: Say) -> Serving:
+    """Serve disks at the job's socket until the process is ended."""
     with socket.socket(socket.AF_UNIX) as server:
         server.bind(job.socket)
         server.listen()

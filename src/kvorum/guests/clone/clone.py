@@ -139,6 +139,8 @@ class Clones:
         if options.snapshot and source.capabilities.snapshots_of(format, small=small) is None:
             raise GuestError(f"{key}: '{volume}' can't have snapshots")
         target = self._storages.get(options.storage) if options.storage else source
+        if not target.capabilities.formats:
+            raise GuestError(f"storage '{target.id}' can't keep disks; choose another storage")
         wanted = options.format or (format if format in target.capabilities.formats else "")
         if wanted and wanted not in target.capabilities.formats:
             allowed = ", ".join(target.capabilities.formats)

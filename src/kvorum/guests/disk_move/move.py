@@ -92,6 +92,8 @@ class Mover:
     def _format(self, options: DiskMoveOptions, present: str) -> str:
         """Returns the requested format, or else the present one if the storage supports it."""
         formats = self._storages.get(options.storage).capabilities.formats
+        if not formats:
+            raise GuestError(f"storage '{options.storage}' can't keep disks; choose another storage")
         return options.format or (present if present in formats else formats[0])
 
     async def _copy(

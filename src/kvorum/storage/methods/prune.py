@@ -84,6 +84,7 @@ async def remove(ctx: Context, p: PruneParameters) -> Work:
                 await kind.free(VolumeId.parse(backup.volid))
             except StorageError as error:
                 log.warn(f"could not remove '{backup.volid}': {error}")
+        await kind.reclaim(log.line)
 
     return Work("prunebackups", p.storage, run)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from typing import Annotated, Any
 
 import msgspec
@@ -36,13 +37,14 @@ from kvorum.storage.methods.models import (
     Row,
     is_visible,
 )
-from kvorum.storage.passwords import drop_password, put_password
+from kvorum.storage.passwords import SECRETS, drop_passwords, put_password
 from kvorum.storage.storages import Storages, StorageState
 from kvorum.store import Operation
 
 _ALLOCATE = Privilege("/storage", "Datastore.Allocate")
-_FIXED = frozenset({"path", "type"})
+_FIXED = frozenset({"path", "repository", "type"})
 """Settings that can't be changed, since the result would be another storage."""
+_UNENCRYPTED = "a restic storage needs a password, which encrypts its backups; keep a copy in a safe place"
 
 
 class IndexParameters(Parameters):
@@ -71,19 +73,35 @@ class StorageSettings(Parameters):
     preallocation: Annotated[str, Form("off|metadata|falloc|full")] | None = Field(
         None, description="How to reserve space for new disks: off, metadata, falloc or full."
     )
-    password: str | None = Field(None, description="Password for accessing the share.")
+    password: str | None = Field(
+        None, description="Password for accessing the share, or the one that encrypts a restic repository."
+    )
+    server_password: str | None = Field(
+        None,
+        alias="server-password",
+        description="For restic: the REST server's password, or S3's secret key.",
+    )
+
+    def secrets(self) -> dict[str, str]:
+        """Returns the given secrets by their names."""
+        given = self.model_dump(exclude_none=True, by_alias=True)
+        return {name: given[name] for name in SECRETS if name in given}
 
     def options(self, leave: frozenset[str]) -> dict[str, str]:
         """Returns the settings in the format of storage.cfg. Those that are to be removed are empty."""
-        values = {**self.model_dump(exclude_none=True), **(self.model_extra or {})}
+        values = {**self.model_dump(exclude_none=True, by_alias=True), **(self.model_extra or {})}
         return {
-            key: _text(value) for key, value in values.items() if key not in leave | {"storage", "password"}
+            key: _text(value) for key, value in values.items() if key not in leave | {"storage", *SECRETS}
         }
 
 
 class CreateParameters(StorageSettings):
     type: str
     path: str | None = Field(None, description="The directory of the storage.")
+    repository: str | None = Field(
+        None,
+        description="For restic: /PATH, sftp:USER@HOST:/PATH, rest:https://HOST/NAME or s3:HOST/BUCKET.",
+    )
 
 
 class UpdateParameters(StorageSettings):
@@ -122,11 +140,15 @@ async def create(ctx: Context, p: CreateParameters) -> Row:
     if p.type not in storages.kinds():
         raise ParameterError({"type": f"'{p.type}' is not supported; allowed: {', '.join(storages.kinds())}"})
     options = {key: value for key, value in p.options(frozenset({"type"})).items() if value}
-    options.setdefault("content", "images,rootdir")
+    options.setdefault("content", ",".join(StorageEntry(p.type, p.storage, options).content))
     if path := StorageEntry(p.type, p.storage, options).path:
         options.setdefault("path", path)
     entry, old = StorageEntry(p.type, p.storage, options), storages.config()
-    await storages.change(old.add(entry), old, who=ctx.identity.name, also=_password(entry, p.password))
+    changed, also = old.add(entry), _storing(entry, p.secrets())
+    if entry.type == "restic" and not p.password:
+        raise ParameterError({"password": _UNENCRYPTED})
+    await storages.try_secrets(entry, p.secrets(), is_new=True)
+    await storages.change(changed, old, who=ctx.identity.name, also=also)
     return {"storage": p.storage, "type": p.type}
 
 
@@ -159,10 +181,13 @@ async def update(ctx: Context, p: UpdateParameters) -> Row:
         raise ParameterError({key: f"'{key}' can only be set when the storage is added" for key in fixed})
     if both := sorted(set(delete) & changes.keys()):
         raise ParameterError({key: f"can't delete '{key}' and set it at the same time" for key in both})
-    also = drop_password(ctx.store, p.storage) if "password" in delete else []
-    changed = old.update(p.storage, changes, tuple(key for key in delete if key != "password"))
+    changed = old.update(p.storage, changes, tuple(key for key in delete if key not in SECRETS))
     entry = changed.get(p.storage)
-    also += _password(entry, p.password)
+    if entry.type == "restic" and ("password" in delete or p.password == ""):
+        raise ParameterError({"password": _UNENCRYPTED})
+    also = drop_passwords(ctx.store, p.storage, *(key for key in SECRETS if key in delete))
+    also += _storing(entry, p.secrets())
+    await storages.try_secrets(entry, p.secrets(), is_new=False)
     await storages.change(changed, old, who=ctx.identity.name, digest=p.digest or "", also=also)
     return {"storage": p.storage, "type": entry.type}
 
@@ -178,7 +203,7 @@ async def delete(ctx: Context, p: StoragePath) -> None:
     """Delete storage configuration; the data stays where it is."""
     storages = ctx.service(Storages)
     old = storages.config()
-    also = drop_password(ctx.store, p.storage)
+    also = drop_passwords(ctx.store, p.storage, *SECRETS)
     await storages.change(old.remove(p.storage), old, who=ctx.identity.name, also=also)
 
 
@@ -220,22 +245,27 @@ async def status(ctx: Context, p: NodeStoragePath) -> Row:
     return _state(await storages.state(storages.config().get(p.storage)))
 
 
-def _password(entry: StorageEntry, password: str | None) -> list[Operation]:
-    """Returns what stores a new password, which is never in storage.cfg. Raises ``ParameterError``."""
-    if password is None:
-        return []
-    if entry.type != "cifs" or not entry.options.get("username"):
-        raise ParameterError({"password": "only a cifs storage with a 'username' can have a password"})
-    if not password.isprintable():
-        raise ParameterError({"password": "it contains a control character"})
-    return put_password(entry.id, password)
+def _storing(entry: StorageEntry, secrets: Mapping[str, str]) -> list[Operation]:
+    """Returns what stores new secrets. Raises ``ParameterError``."""
+    has_user = bool(entry.options.get("username"))
+    if "password" in secrets and not (entry.type == "restic" or (entry.type == "cifs" and has_user)):
+        raise ParameterError(
+            {"password": "only a cifs storage with a 'username' and a restic storage can have a password"}
+        )
+    if "server-password" in secrets and not (entry.type == "restic" and has_user):
+        raise ParameterError({"server-password": "only a restic storage with a 'username' can have one"})
+    if wrong := [name for name, text in secrets.items() if not text.isprintable()]:
+        raise ParameterError(dict.fromkeys(wrong, "it contains a control character"))
+    return [each for name, text in secrets.items() for each in put_password(entry.id, text, name)]
 
 
 def _formats(storages: Storages, entry: StorageEntry) -> Row:
-    """Returns the image formats of a storage, or nothing if this node can't use it."""
+    """Returns the image formats of a storage, or nothing if this node can't keep disks there."""
     try:
         formats = storages.open(entry).capabilities.formats
     except StorageError:
+        formats = ()
+    if not formats:
         return {}
     default = entry.options.get("format", formats[0])
     return {"formats": {"supported": list(formats), "default": default}, "select_existing": False}

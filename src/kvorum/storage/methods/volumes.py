@@ -145,11 +145,11 @@ async def volume_attributes(ctx: Context, p: VolumePath) -> Row:
     if not is_visible(ctx, volume.storage):
         raise PermissionDenied(f"Permission check failed (/storage/{volume.storage}, Datastore.Audit)")
     storages = ctx.service(Storages)
-    path = storages.of(volume).path(volume)
+    path = storages.of(volume).location(volume)
     for found in await storages.content(volume.storage):
         if found.volid == str(volume) and _may(ctx, volume.storage, found.vmid, "VM.Audit"):
             return {
-                "path": str(path),
+                "path": path,
                 "format": found.format,
                 "size": found.size,
                 "used": found.used or found.size,
@@ -224,11 +224,12 @@ async def free(ctx: Context, p: FreeParameters) -> Work:
     if not ctx.allowed(f"/storage/{volume.storage}", "Datastore.Allocate"):
         raise PermissionDenied(f"Permission check failed (/storage/{volume.storage}, Datastore.Allocate)")
     kind = ctx.service(Storages).of(volume)
-    kind.path(volume)
+    kind.location(volume)
 
     async def run(log: TaskLog) -> None:
         await kind.free(volume)
         log.line(f"Removed volume '{volume}'")
+        await kind.reclaim(log.line)
 
     return Work("imgdel", str(volume), run)
 
@@ -245,7 +246,7 @@ async def volume_path(ctx: Context, p: PathQuestion) -> str:
     """Get the filesystem path of a volume, which doesn't have to exist."""
     volume = volume_id(p.volume, None)
     storages = ctx.service(Storages)
-    return str(storages.of(volume).path(volume))
+    return storages.of(volume).location(volume)
 
 
 def _may(ctx: Context, storage: str, vmid: int | None, privilege: str) -> bool:

@@ -26,6 +26,9 @@ class ProgramMissing(StorageError):
 class ProgramFailed(StorageError):
     """A program failed. The sentence is the last line of its error output that says why."""
 
+    errors = ""
+    """Its whole error output."""
+
 
 class ProgramSilent(StorageError):
     """A program did not end before its deadline. It was killed."""
@@ -64,5 +67,7 @@ def run(
     if process.returncode:
         said = errors.decode(errors="replace").strip().splitlines()
         lines = [line for line in said if not line.startswith("Refer to the ")]  # mount.cifs ends with it
-        raise ProgramFailed(lines[-1] if lines else f"'{command[0]}' ended with {process.returncode}")
+        failure = ProgramFailed(lines[-1] if lines else f"'{command[0]}' ended with {process.returncode}")
+        failure.errors = "\n".join(said)
+        raise failure
     return output.decode(errors="replace")

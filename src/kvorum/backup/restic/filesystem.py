@@ -1,0 +1,135 @@
+"""Shows a backup to restic as a read-only FUSE file system. A piece is fetched only when restic reads it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import functools
+import stat
+from collections.abc import AsyncIterator, Callable
+from pathlib import Path
+
+import msgspec
+import pyfuse3
+import pyfuse3.asyncio
+from pyfuse3 import EntryAttributes, FileHandleT, FileInfo, FileNameT, FUSEError, InodeT, RequestContext
+
+from kvorum.backup.errors import BackupError
+from kvorum.backup.restic.manifest import EMPTY, FILE, PIECES_PER_FOLDER, Manifest, Piece
+from kvorum.core.errors import KvorumError
+
+# An inode is computed from its kind, its disk and its number, so a large disk needs no table of files.
+_ROOT, _TEXT, _DISK, _FOLDER, _PIECE = range(5)
+
+
+def _inode(kind: int, disk: int, number: int) -> InodeT:
+    return InodeT(kind << 48 | disk << 32 | number)
+
+
+def _parts(inode: int) -> tuple[int, int, int]:
+    return inode >> 48, inode >> 32 & 0xFFFF, inode & 0xFFFFFFFF
+
+
+class BackupFiles(pyfuse3.Operations):
+    """The files of one backup. ``failure`` gets the first error of ``fetch``."""
+
+    supports_dot_lookup = False
+
+    def __init__(self, manifest: Manifest, fetch: Callable[[Piece], bytes]) -> None:
+        self._manifest = manifest
+        self._fetch = fetch
+        self._devices = list(manifest.disks)
+        configs = [(name, text.encode()) for name, text in manifest.configs.items()]
+        self._texts = [(FILE, msgspec.json.encode(manifest)), *configs]
+        self._open: dict[int, bytes] = {}
+        self._children = functools.lru_cache(maxsize=8)(self._list)
+        self.failure: asyncio.Future[KvorumError] = asyncio.get_running_loop().create_future()
+
+    def fail(self, error: KvorumError) -> None:
+        """Record an error that ends the backup, unless there is an earlier one."""
+        if not self.failure.done():
+            self.failure.set_result(error)
+
+    async def getattr(self, inode: InodeT, ctx: RequestContext | None = None) -> EntryAttributes:
+        kind, disk, number = _parts(inode)
+        mode, size, generation = stat.S_IFDIR | 0o700, 0, 0
+        if kind == _TEXT:
+            mode, size, generation = (
+                stat.S_IFREG | 0o600,
+                len(self._texts[number][1]),
+                self._manifest.generation,
+            )
+        elif kind == _PIECE:
+            piece = self._manifest.piece(self._devices[disk], number)
+            mode, size, generation = stat.S_IFREG | 0o600, piece.size, piece.generation
+        found = EntryAttributes()
+        found.st_ino, found.st_mode, found.st_size = inode, pyfuse3.ModeT(mode), size
+        found.st_mtime_ns = generation * 10**9
+        return found
+
+    async def lookup(self, parent_inode: InodeT, name: FileNameT, ctx: RequestContext) -> EntryAttributes:
+        if (inode := self._children(parent_inode).get(name.decode(errors="replace"))) is None:
+            raise FUSEError(errno.ENOENT)
+        return await self.getattr(inode)
+
+    async def opendir(self, inode: InodeT, ctx: RequestContext) -> FileHandleT:
+        return FileHandleT(inode)
+
+    async def readdir(self, fh: FileHandleT, start_id: int, token: pyfuse3.ReaddirToken) -> None:
+        for following, (name, inode) in enumerate([*self._children(fh).items()][start_id:], start_id + 1):
+            if not pyfuse3.readdir_reply(
+                token, FileNameT(name.encode()), await self.getattr(inode), following
+            ):
+                return
+
+    async def open(self, inode: InodeT, flags: int, ctx: RequestContext) -> FileInfo:
+        return FileInfo(fh=FileHandleT(inode), direct_io=True)  # each byte is read once, so cache nothing
+
+    async def read(self, fh: FileHandleT, off: int, size: int) -> bytes:
+        if fh not in self._open:
+            self._open[fh] = self._content(fh)
+        return self._open[fh][off : off + size]
+
+    async def release(self, fh: FileHandleT) -> None:
+        self._open.pop(fh, None)
+
+    def _content(self, inode: int) -> bytes:
+        kind, disk, number = _parts(inode)
+        if kind == _TEXT:
+            return self._texts[number][1]
+        try:
+            return self._fetch(self._manifest.piece(self._devices[disk], number))
+        except KvorumError as error:
+            self.fail(error)
+            raise FUSEError(errno.EIO) from None
+
+    def _list(self, inode: int) -> dict[str, InodeT]:
+        kind, disk, number = _parts(inode)
+        if kind == _ROOT:
+            texts = {name: _inode(_TEXT, 0, at) for at, (name, _) in enumerate(self._texts)}
+            return texts | {name: _inode(_DISK, at, 0) for at, name in enumerate(self._devices)}
+        generations = self._manifest.disks[self._devices[disk]].generations
+        if kind == _DISK:
+            folders = {at // PIECES_PER_FOLDER for at, each in enumerate(generations) if each != EMPTY}
+            return {str(at): _inode(_FOLDER, disk, at) for at in sorted(folders)}
+        first = number * PIECES_PER_FOLDER
+        pieces = enumerate(generations[first : first + PIECES_PER_FOLDER], first)
+        return {str(at): _inode(_PIECE, disk, at) for at, each in pieces if each != EMPTY}
+
+
+@contextlib.asynccontextmanager
+async def mounted(files: BackupFiles, place: Path) -> AsyncIterator[None]:
+    """Mount the files while the context is open; once per process. Raises ``BackupError``."""
+    pyfuse3.asyncio.enable()
+    try:
+        pyfuse3.init(files, str(place), {"fsname=kvorum-backup", "ro"})
+    except RuntimeError as error:
+        raise BackupError(f"can't mount '{place}': {error}; check that /dev/fuse exists") from None
+    serving = asyncio.create_task(pyfuse3.main())
+    try:
+        yield
+    finally:
+        pyfuse3.terminate()
+        await serving
+        pyfuse3.close(unmount=True)

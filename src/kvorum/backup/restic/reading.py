@@ -1,0 +1,215 @@
+"""Reads a backup in a repository at any place, through ``restic mount``. Blocks.
+
+restic checks the hash of all data that it returns.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import signal
+import subprocess
+import tempfile
+import time
+from collections import deque
+from collections.abc import Iterable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from pathlib import Path
+
+from kvorum.backup.archive.extents import CLUSTER_BYTES
+from kvorum.backup.errors import BackupError, DamagedArchive
+from kvorum.backup.restic import manifest
+from kvorum.backup.restic.manifest import EMPTY, PIECE_BYTES, Manifest, Piece
+from kvorum.backup.worker import nbd_server
+from kvorum.backup.worker.archives import Pace, Say, new_disks
+from kvorum.backup.worker.jobs import Content, Extract, Extracted, Notice, Serve, Serving
+from kvorum.backup.worker.serving import serve_disks
+from kvorum.storage.restic.repository import (
+    END_S,
+    LOCK_RETRY_S,
+    LOCK_WAIT_S,
+    Repository,
+    RepositoryLocked,
+    ResticError,
+    Snapshot,
+)
+
+READERS = 4
+_ZEROS = bytes(CLUSTER_BYTES)
+
+
+def look(snapshot: Snapshot) -> Content:
+    """Read the configuration of a backup, and the sizes of its disks. Raises ``KvorumError``."""
+    found = manifest_of(snapshot)
+    devices = {name: disk.size for name, disk in found.disks.items()}
+    return Content(configs=found.configs, devices=devices, created=found.created, random_access=True)
+
+
+def extract(job: Extract, snapshot: Snapshot, say: Say) -> Extracted:
+    """Write the disks of a backup. Raises ``KvorumError``."""
+    with opened(snapshot, say) as backup, new_disks(job) as disks:
+        pace = Pace(backup.manifest.size, job.rate_bytes_s, say)
+        pace.skip(zero=pace.total - sum(piece.size for piece in backup.manifest.pieces()))
+        for piece, data in backup.read_all(each for each in backup.manifest.pieces() if each.device in disks):
+            runs = list(_runs(data))
+            for first, end in runs:
+                disks[piece.device].write(piece.offset + first, memoryview(data)[first:end])
+            pace.step(piece.size, piece.size - sum(end - first for first, end in runs))
+    return Extracted(total=pace.total, zero=pace.zero, missing={})
+
+
+def serve(job: Serve, snapshot: Snapshot, say: Say) -> Serving:
+    """Serve the disks of a backup until the process is ended. Raises ``KvorumError``."""
+    with opened(snapshot, say) as backup:
+        return serve_disks(job, {name: _ServedDisk(backup, name) for name in backup.manifest.disks}, say)
+
+
+def manifest_of(snapshot: Snapshot) -> Manifest:
+    """Returns the manifest of a backup without a mount. Raises ``KvorumError``."""
+    text = snapshot.repository.run("dump", "--no-lock", snapshot.id, f"/{manifest.FILE}")
+    return manifest.parse(text, str(snapshot))
+
+
+class MountedBackup:
+    """A backup whose files can be read. Its methods raise ``DamagedArchive``."""
+
+    def __init__(self, snapshot: Snapshot, folder: Path) -> None:
+        self._snapshot = snapshot
+        self._folder = folder
+        self.manifest = manifest.parse(self._file(manifest.FILE), str(snapshot))
+
+    def read(self, piece: Piece) -> bytes:
+        """Returns the content of a piece."""
+        data = bytes(piece.size) if piece.generation == EMPTY else self._file(piece.path, piece.size + 1)
+        if len(data) != piece.size:
+            raise self.damaged(piece.path, "it has a wrong size")
+        return data
+
+    def read_all(self, pieces: Iterable[Piece]) -> Iterator[tuple[Piece, bytes]]:
+        """Returns pieces with their content, while restic already fetches the next ones."""
+        ahead = deque[Future[tuple[Piece, bytes]]]()
+        with ThreadPoolExecutor(READERS) as threads:
+            for piece in pieces:
+                ahead.append(threads.submit(lambda each: (each, self.read(each)), piece))
+                if len(ahead) > READERS:
+                    yield ahead.popleft().result()
+            yield from (each.result() for each in ahead)
+
+    def damaged(self, path: str, cause: str) -> DamagedArchive:
+        """Returns the error for a file that is unreadable or wrong."""
+        return DamagedArchive(
+            f"can't read '{path}' of '{self._snapshot}': {cause}; examine the repository with "
+            "'restic check --read-data'"
+        )
+
+    def _file(self, path: str, most: int = -1) -> bytes:
+        file = self._folder / path
+        try:
+            if file.resolve() != file:  # somebody else may have written the snapshot
+                raise self.damaged(path, "it is a link")
+            with file.open("rb") as content:
+                return content.read(most)
+        except OSError as error:
+            raise self.damaged(path, str(error.strerror)) from None
+
+
+@contextlib.contextmanager
+def opened(snapshot: Snapshot, say: Say) -> Iterator[MountedBackup]:
+    """Mount a backup while the context is open. Raises ``KvorumError``."""
+    repository = snapshot.repository
+    place, waiting = mount_point(repository), LockWait(repository, say)
+    # restic would try for minutes to lock a read-only directory.
+    is_read_only = repository.directory is not None and not os.access(repository.directory, os.W_OK)
+    options = ("--no-lock",) if is_read_only else ()
+    with contextlib.ExitStack() as stack:
+        while True:
+            try:
+                stack.enter_context(_mounted(repository, place, *options))
+            except RepositoryLocked as error:
+                waiting.wait(error)
+                continue
+            except ResticError:  # a full repository can't take a lock
+                stack.enter_context(_mounted(repository, place, "--no-lock"))
+            break
+        yield MountedBackup(snapshot, place / "ids" / snapshot.id[:8])
+
+
+def mount_point(repository: Repository) -> Path:
+    """Returns a directory for a mount. All workers use the same one, each in its own mount namespace."""
+    place = Path(repository.folder, "mount")
+    try:
+        place.mkdir(0o700, parents=True, exist_ok=True)
+    except OSError as error:
+        raise BackupError(f"can't create '{place}': {error.strerror}") from None
+    return place.resolve()
+
+
+class LockWait:
+    """Waits between the tries of a command that found the repository locked."""
+
+    def __init__(self, repository: Repository, say: Say) -> None:
+        self._repository = repository
+        self._say = say
+        self._deadline = time.monotonic() + LOCK_WAIT_S
+        self._tries = 0
+
+    def wait(self, error: RepositoryLocked) -> None:
+        """Return when the next try is due. Raises ``error`` after the deadline."""
+        if time.monotonic() > self._deadline:
+            raise error
+        if self._tries == 1:
+            self._say(Notice(text=f"waiting while another restic locks storage '{self._repository.storage}'"))
+        time.sleep(min(self._tries, LOCK_RETRY_S))
+        self._tries += 1
+        self._repository.remove_stale_locks()
+
+
+@contextlib.contextmanager
+def _mounted(repository: Repository, place: Path, *options: str) -> Iterator[None]:
+    with tempfile.TemporaryFile() as errors:
+        restic = subprocess.Popen(
+            ["restic", "mount", *options, place], env=repository.environment(),
+            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=errors,
+        )  # fmt: skip
+        assert restic.stdout is not None
+        try:
+            if not any(line.startswith(b"Now serving") for line in restic.stdout):
+                restic.wait()
+                errors.seek(0)
+                raise repository.error(errors.read().decode(errors="replace"))
+            yield
+        finally:
+            restic.send_signal(signal.SIGINT)  # it removes its lock
+            with contextlib.suppress(subprocess.TimeoutExpired):  # then it is killed with the worker
+                restic.communicate(timeout=END_S)
+
+
+class _ServedDisk(nbd_server.ReadOnlyDisk):
+    def __init__(self, backup: MountedBackup, device: str) -> None:
+        self._piece = functools.partial(backup.manifest.piece, device)
+        self._read = functools.lru_cache(maxsize=READERS)(backup.read)
+        self.size = backup.manifest.disks[device].size
+
+    def read(self, offset: int, length: int) -> bytes:
+        return b"".join(self._read(piece)[first:end] for piece, first, end in self._parts(offset, length))
+
+    def ranges(self, offset: int, length: int) -> Iterator[tuple[int, bool]]:
+        return ((end - first, piece.generation != EMPTY) for piece, first, end in self._parts(offset, length))
+
+    def _parts(self, offset: int, length: int) -> Iterator[tuple[Piece, int, int]]:
+        """Returns the pieces of a range, each with the range's start and end within it."""
+        for piece in map(self._piece, range(offset // PIECE_BYTES, -(-(offset + length) // PIECE_BYTES))):
+            yield piece, max(offset - piece.offset, 0), min(offset + length - piece.offset, piece.size)
+
+
+def _runs(data: bytes) -> Iterator[tuple[int, int]]:
+    """Returns the start and the end of each part between clusters of zeros, so that disks stay sparse."""
+    first = 0
+    for at in range(0, len(data), CLUSTER_BYTES):
+        if data.startswith(_ZEROS, at):
+            if first < at:
+                yield first, at
+            first = at + CLUSTER_BYTES
+    if first < len(data):
+        yield first, len(data)

@@ -1,0 +1,183 @@
+"""Writes a data snapshot from disks that are served over NBD, and reads it back. Blocks.
+
+restic keeps a snapshot even if it could not read some files. So the snapshot is no backup until the daemon
+has added its record (``storage/restic/catalog.py``).
+"""
+
+from __future__ import annotations
+
+import array
+import asyncio
+import contextlib
+import itertools
+import signal
+import time
+import zlib
+from collections import deque
+from collections.abc import Mapping
+from pathlib import Path
+
+import msgspec
+
+from kvorum.backup.errors import BackupError
+from kvorum.backup.restic import reading
+from kvorum.backup.restic.filesystem import BackupFiles, mounted
+from kvorum.backup.restic.manifest import EMPTY, PIECE_BYTES, DiskState, Manifest, Piece, following
+from kvorum.backup.worker.archives import Pace, Say
+from kvorum.backup.worker.jobs import Notice, Packed, Save
+from kvorum.backup.worker.priority import yield_to_guests
+from kvorum.core.errors import KvorumError
+from kvorum.guests.nbd import NbdClient
+from kvorum.storage.restic.repository import END_S, Repository, RepositoryLocked, Snapshot, is_failed_upload
+
+_UNREAD = -1
+_WARNED = 3
+"""restic's exit status if it has left out a file, but also if it has only sent lost data again."""
+
+
+class _Summary(msgspec.Struct):
+    """The last line of ``restic backup --json``."""
+
+    snapshot_id: str
+    data_added: int
+    data_added_packed: int = 0
+    """Missing before restic 0.17."""
+    warned: bool = False
+
+
+def save(job: Save, say: Say) -> Packed:
+    """Write the snapshot, and read it back. Raises ``KvorumError``."""
+    yield_to_guests(job.ionice)
+    base = _base(job, say)
+    with contextlib.ExitStack() as stack:
+        clients, states = {}, {}
+        for disk in job.disks:
+            clients[disk.device] = client = stack.enter_context(disk.open())
+            changed = None
+            if disk.bitmap:
+                changed = stack.enter_context(disk.open(disk.bitmap)).extents()
+            states[disk.device] = DiskState(client.size, client.extents(), changed)
+        manifest = following(base, states, job.configs, int(time.time()))
+        zero = manifest.size - sum(piece.size for piece in manifest.pieces())
+        reused = sum(piece.size for piece in manifest.pieces() if piece.generation != manifest.generation)
+        pace = Pace(manifest.size, job.rate_bytes_s, say)
+        pace.skip(zero=zero, reused=reused)
+        source = _Source(manifest, clients, pace)
+        summary = asyncio.run(_upload(job, source, job.base if base is not None else "", say))
+        for client in clients.values():
+            client.forget(0, client.size)
+    _read_back(job, summary, source, say)
+    added = summary.data_added_packed or summary.data_added
+    return Packed(total=manifest.size, zero=zero, file_bytes=added, reused=reused)
+
+
+class _Source:
+    """Reads pieces from the guest's disks, and remembers their checksums.
+
+    The guest may overwrite empty pieces, and those that were read, without a copy. Unchanged pieces stay
+    readable, because restic asks for them if the repository has lost their data.
+    """
+
+    def __init__(self, manifest: Manifest, clients: Mapping[str, NbdClient], pace: Pace) -> None:
+        self.manifest = manifest
+        self._clients = clients
+        self._pace = pace
+        self._checksums: dict[str, array.array[int]] = {}
+        for device, disk in manifest.disks.items():
+            self._checksums[device], first = array.array("q", [_UNREAD]) * len(disk.generations), 0
+            for is_empty, run in itertools.groupby(disk.generations, lambda each: each == EMPTY):
+                end = min(first + sum(PIECE_BYTES for _ in run), disk.size)
+                if is_empty:
+                    clients[device].forget(first, end - first)
+                first = end
+
+    def fetch(self, piece: Piece) -> bytes:
+        """Returns the content of a piece, only once. Raises ``NbdError``."""
+        client = self._clients[piece.device]
+        data = client.read(piece.offset, piece.size)
+        client.forget(piece.offset, piece.size)
+        self._checksums[piece.device][piece.number] = zlib.crc32(data)
+        self._pace.step(piece.size, 0)
+        return data
+
+    def had(self, piece: Piece, data: bytes) -> bool:
+        """Returns whether ``fetch`` has returned this content for the piece."""
+        return self._checksums[piece.device][piece.number] == zlib.crc32(data)
+
+
+def _base(job: Save, say: Say) -> Manifest | None:
+    """Returns the manifest of the backup at which the bitmaps begin, if there is one."""
+    if not job.base or not any(disk.bitmap for disk in job.disks):
+        return None
+    try:
+        return reading.manifest_of(Snapshot(repository=job.repository, id=job.base, volume=job.base[:8]))
+    except KvorumError as error:
+        say(Notice(text=f"reading the whole disks, because the last backup can't be used: {error}"))
+        return None
+
+
+async def _upload(job: Save, source: _Source, parent: str, say: Say) -> _Summary:
+    files, place = BackupFiles(source.manifest, source.fetch), reading.mount_point(job.repository)
+    waiting = reading.LockWait(job.repository, say)
+    async with mounted(files, place):
+        while True:
+            try:
+                return await _run_restic(job, files, place, parent)
+            except RepositoryLocked as error:
+                waiting.wait(error)
+
+
+async def _run_restic(job: Save, files: BackupFiles, place: Path, parent: str) -> _Summary:
+    # Without --force, restic would choose a parent itself, whose times say nothing about these disks.
+    since = ("--parent", parent) if parent else ("--force",)
+    restic = await asyncio.create_subprocess_exec(
+        # Python waits until its child has changed the directory, and could not answer FUSE meanwhile.
+        "env", f"--chdir={place}",
+        "restic", "backup", "--json", "--quiet", "--ignore-inode", "--ignore-ctime", *since,
+        "--tag", ",".join(job.tags), ".",
+        env={**job.repository.environment(), "GOMAXPROCS": str(max(job.threads, 2))},
+        stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE,
+    )  # fmt: skip
+    ending = asyncio.create_task(_outputs(restic, job.repository, files))
+    await asyncio.wait((ending, files.failure), return_when=asyncio.FIRST_COMPLETED)
+    if files.failure.done():
+        with contextlib.suppress(ProcessLookupError):
+            restic.send_signal(signal.SIGINT)
+        await asyncio.wait((ending,), timeout=END_S)
+        raise files.failure.result()
+    output, errors = ending.result()
+    if restic.returncode not in (0, _WARNED):
+        raise job.repository.error(errors)
+    try:
+        summary = msgspec.json.decode(output.strip().rpartition(b"\n")[2], type=_Summary)
+    except msgspec.MsgspecError as error:
+        raise BackupError(f"restic did not report the snapshot of '{job.volume}': {error}") from None
+    return msgspec.structs.replace(summary, warned=restic.returncode == _WARNED)
+
+
+async def _outputs(
+    restic: asyncio.subprocess.Process, repository: Repository, files: BackupFiles
+) -> tuple[bytes, str]:
+    """Returns restic's output and its last errors when it has ended."""
+    assert restic.stdout is not None and restic.stderr is not None
+    output, errors = asyncio.create_task(restic.stdout.read()), deque[str](maxlen=20)
+    async for line in restic.stderr:
+        errors.append(line.decode(errors="replace"))
+        if is_failed_upload(errors[-1]):
+            files.fail(repository.error(errors[-1]))
+    await restic.wait()
+    return await output, "".join(errors)
+
+
+def _read_back(job: Save, summary: _Summary, source: _Source, say: Say) -> None:
+    snapshot = Snapshot(repository=job.repository, id=summary.snapshot_id, volume=job.volume)
+    manifest = source.manifest
+    pieces = manifest.pieces if summary.warned else manifest.to_read_back
+    size = sum(piece.size for piece in pieces())
+    say(Notice(text=f"reading {size >> 20} MiB back from the repository"))
+    with reading.opened(snapshot, say) as backup:
+        if backup.manifest != manifest:
+            raise backup.damaged("manifest.json", "it differs from what was written")
+        for piece, data in backup.read_all(pieces()):
+            if piece.generation == manifest.generation and not source.had(piece, data):
+                raise backup.damaged(piece.path, "it differs from the disk")

@@ -1,0 +1,137 @@
+"""The places that a backup can go to: a file, or a repository of restic."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from abc import ABC, abstractmethod
+from dataclasses import dataclass
+from pathlib import Path
+
+from kvorum.backup.errors import BackupError
+from kvorum.backup.vzdump.options import BackupOptions
+from kvorum.backup.worker.jobs import Disk, Pack, Packed, Save
+from kvorum.core.errors import KvorumError
+from kvorum.core.ids import VolumeId
+from kvorum.interface import TaskLog
+from kvorum.storage import StorageError, StorageKind, Storages
+from kvorum.storage.restic.catalog import Record, data_tags
+from kvorum.storage.restic.storage import FORMAT, ResticStorage
+
+
+@dataclass(frozen=True, kw_only=True)
+class Target(ABC):
+    """The destination of one backup."""
+
+    options: BackupOptions
+    name: str
+    """The backup's path, or its volume if it is no file."""
+    log: Path
+    """The file with the guest's part of the log."""
+    unfinished: str = ""
+    """The file to remove after an interruption."""
+    tracker: str = ""
+    """The name of the dirty bitmaps, if the target needs only what has changed."""
+    base: str = ""
+    """The point in time of the last backup at such a target."""
+
+    @abstractmethod
+    def job(self, point: str, configs: dict[str, str], disks: list[Disk]) -> Pack | Save:
+        """Returns the worker's job for a point in time."""
+
+    @abstractmethod
+    async def complete(self, point: str, packed: Packed, notes: str) -> None:
+        """Add notes and protection to what the worker has written. Raises ``KvorumError``."""
+
+    async def failed(self, error: KvorumError, log: TaskLog) -> None:  # noqa: B027  # ``unfinished`` may do
+        """Clean up after the worker has failed."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class _File(Target):
+    stored: tuple[StorageKind, VolumeId] | None
+    """``None`` if the directory belongs to no storage."""
+
+    def job(self, point: str, configs: dict[str, str], disks: list[Disk]) -> Pack:
+        options = self.options
+        return Pack(
+            archive=self.name, configs=configs, disks=disks, compress=options.compress,
+            threads=options.threads, rate_bytes_s=options.rate_kib_s * 1024, ionice=options.ionice,
+        )  # fmt: skip
+
+    async def complete(self, point: str, packed: Packed, notes: str) -> None:
+        if self.stored is not None and (notes or self.options.protected):
+            kind, volume = self.stored
+            await kind.annotate(volume, notes or None, self.options.protected or None)
+
+
+@dataclass(frozen=True, kw_only=True)
+class _Repository(Target):
+    kind: ResticStorage
+    volume: VolumeId
+    base_snapshot: str
+
+    def job(self, point: str, configs: dict[str, str], disks: list[Disk]) -> Save:
+        options = self.options
+        return Save(
+            repository=self.kind.repository, volume=self.name, tags=data_tags(point, self.volume.name),
+            base=self.base_snapshot, configs=configs, disks=disks,
+            threads=options.threads, rate_bytes_s=options.rate_kib_s * 1024, ionice=options.ionice,
+        )  # fmt: skip
+
+    async def complete(self, point: str, packed: Packed, notes: str) -> None:
+        record = Record(
+            key=point, size=packed.total, added=packed.file_bytes,
+            notes=notes or None, protected=self.options.protected or None,
+        )  # fmt: skip
+        await self.kind.complete(self.volume, record)
+
+    async def failed(self, error: KvorumError, log: TaskLog) -> None:
+        """Free a full repository. Otherwise the data stays, and the next backup need not send it again."""
+        if "no space left" in str(error):
+            with contextlib.suppress(KvorumError):
+                await self.kind.reclaim(log.line, full=True)
+
+
+async def target_of(storages: Storages, vmid: int, options: BackupOptions) -> Target:
+    """Returns the destination of a backup that starts now. Raises ``BackupError`` and ``StorageError``."""
+    stem = f"vzdump-qemu-{vmid}-{time.strftime('%Y_%m_%d-%H_%M_%S')}"
+    name = f"{stem}.vma.{options.compress}" if options.compress else f"{stem}.vma"
+    if not options.storage:
+        path, stored = Path(options.dumpdir, name), None
+        if not await asyncio.to_thread(path.parent.is_dir):
+            raise BackupError(f"dumpdir: the directory '{path.parent}' does not exist")
+    elif isinstance(kind := backup_storage(storages, options.storage), ResticStorage):
+        return await _in_repository(kind, vmid, VolumeId(kind.id, f"backup/{stem}.{FORMAT}"), options)
+    else:
+        await kind.activate()
+        volume = VolumeId(kind.id, f"backup/{name}")
+        path, stored = kind.path(volume), (kind, volume)
+    log = path.with_name(f"{stem}.log")
+    return _File(options=options, name=str(path), log=log, unfinished=f"{path}.part", stored=stored)
+
+
+def backup_storage(storages: Storages, name: str) -> StorageKind:
+    """Returns a storage for backups. Raises ``StorageError`` if it does not exist or does not allow them."""
+    kind = storages.get(name)
+    if "backup" not in kind.entry.content:
+        raise StorageError(
+            f"storage '{kind.id}' does not allow backups; to allow them, run: pvesm set {kind.id} "
+            f"--content {','.join((*kind.entry.content, 'backup'))}"
+        )
+    return kind
+
+
+async def _in_repository(kind: ResticStorage, vmid: int, volume: VolumeId, options: BackupOptions) -> Target:
+    last = (await kind.catalog(create=True)).newest(vmid)
+    return _Repository(
+        options=options,
+        name=str(volume),
+        log=Path(kind.repository.folder, f"qemu-{vmid}.log"),
+        tracker=f"backup-{kind.id.replace('.', '+')}",  # a dot ends the name of a tracker
+        base=last.state.key if last is not None else "",
+        base_snapshot=last.snapshot.id if last is not None else "",
+        kind=kind,
+        volume=volume,
+    )

@@ -1,0 +1,34 @@
+"""Checks the address of a repository. Pure.
+
+restic knows more forms of addresses. Some of them run a program of the writer's choice (``rclone:``), and
+users who may add a storage must not become root.
+"""
+
+from __future__ import annotations
+
+import re
+
+from kvorum.storage.kind import Wrong
+
+_HOST = r"(?:[A-Za-z0-9][A-Za-z0-9._-]*|\[[0-9A-Fa-f:.]+\])"
+_PORT = r"(?::[0-9]{1,5})?"
+_USER = r"(?:[A-Za-z0-9_][A-Za-z0-9._-]*@)?"
+_FORMS = (
+    r"/.+",
+    rf"sftp:{_USER}{_HOST}:.+",
+    rf"sftp://{_USER}{_HOST}{_PORT}/.+",
+    rf"rest:https?://{_HOST}{_PORT}(?:/\S*)?",
+    rf"s3:(?:https?://)?{_HOST}{_PORT}/\S+",
+)
+_ALLOWED = "/DIRECTORY, sftp:USER@HOST:/DIRECTORY, rest:https://HOST/NAME, s3:HOST/BUCKET"
+
+
+def wrong_address(address: str) -> Wrong | None:
+    """Returns the error in an address, or ``None``. The error repeats no password."""
+    if any(re.fullmatch(form, address) for form in _FORMS):
+        return None
+    if re.search(r"://.*@", address):
+        cause = "the address has a login, which belongs in 'username' and 'server-password'"
+    else:
+        cause = f"'{address}' is not the address of a repository" if address else "it is missing"
+    return Wrong("repository", cause, _ALLOWED)

@@ -1,0 +1,145 @@
+"""Finds the backups among the snapshots of a repository. Pure.
+
+A backup has one *data snapshot*, and *records*: tiny snapshots whose tag says something about it. The first
+record says that the backup is complete and was read back. Later ones change its notes, protect it, or remove
+it. restic can add a snapshot while other nodes write their backups, but can change or forget one only under
+an exclusive lock.
+
+**The tags are a stored format.** Add fields, but never rename or remove one.
+"""
+
+from __future__ import annotations
+
+import datetime
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from urllib.parse import quote, unquote
+
+import msgspec
+
+from kvorum.storage import prune
+from kvorum.storage.kind import Verification
+
+_DATA, _RECORD = "kvorum-data=", "kvorum-record="
+
+
+class Listed(msgspec.Struct, frozen=True):
+    """A row of ``restic snapshots --json``."""
+
+    id: str
+    time: datetime.datetime
+    tags: tuple[str, ...] = ()
+
+
+class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A change of a backup. Fields that are ``None`` keep their value."""
+
+    key: str
+    """The id of the backup's point in time. Unlike a snapshot's id, it survives ``restic copy``."""
+    number: int = 0
+    """Orders the records of one backup, because the clocks of nodes may differ."""
+    size: int | None = None
+    """The size of the disks in bytes."""
+    added: int | None = None
+    """The bytes that the backup has added to the repository."""
+    notes: str | None = None
+    protected: bool | None = None
+    verification: Verification | None = None
+    removed: bool | None = None
+
+    @property
+    def tag(self) -> str:
+        """The record as a tag, which may have no commas."""
+        return _RECORD + quote(msgspec.json.encode(self), safe="")
+
+
+@dataclass(frozen=True, slots=True)
+class Backup:
+    """A complete backup."""
+
+    name: str
+    """The name of its volume, without the storage."""
+    vmid: int
+    snapshot: Listed
+    state: Record
+    """The result of all its records."""
+
+
+@dataclass(frozen=True, slots=True)
+class Catalog:
+    """The content of a repository. Snapshots of other programs are not in it."""
+
+    backups: tuple[Backup, ...] = ()
+    """Oldest first."""
+    garbage: tuple[str, ...] = ()
+    """The data snapshots of removed backups, and of interrupted ones that a complete one has followed."""
+    spent: tuple[str, ...] = ()
+    """The records of removed backups. Forget them after ``garbage``, or a backup could return."""
+
+    def named(self, name: str) -> Backup | None:
+        """Returns the backup with this name."""
+        return next((each for each in reversed(self.backups) if each.name == name), None)
+
+    def newest(self, vmid: int) -> Backup | None:
+        """Returns the newest backup of a guest."""
+        return next((each for each in reversed(self.backups) if each.vmid == vmid), None)
+
+
+def data_tags(key: str, name: str) -> list[str]:
+    """Returns the tags of a data snapshot."""
+    return [name, _DATA + key]
+
+
+def catalog_of(snapshots: Sequence[Listed]) -> Catalog:
+    """Returns the backups among a repository's snapshots."""
+    records, all_read = _records(snapshots)
+    states = {key: _merged(key, found) for key, found in records.items()}
+    # If one node removes a backup while another protects it, the protection wins.
+    removed = {key for key, state in states.items() if state.removed and not state.protected}
+    backups: list[Backup] = []
+    garbage: list[str] = []
+    followed: set[int] = set()
+    for snapshot in sorted(snapshots, key=lambda each: (each.time, each.id), reverse=True):
+        if (data := _data(snapshot)) is None:
+            continue
+        key, name, vmid = data
+        if key in removed or (key not in states and vmid in followed and all_read):
+            garbage.append(snapshot.id)
+        elif key in states:
+            backups.append(Backup(name, vmid, snapshot, states[key]))
+            followed.add(vmid)
+    spent = sorted(id for key in removed for id, _ in records[key])
+    return Catalog(tuple(reversed(backups)), tuple(garbage), tuple(spent))
+
+
+def _records(snapshots: Iterable[Listed]) -> tuple[dict[str, list[tuple[str, Record]]], bool]:
+    """Returns the records with their snapshots' ids by key, and whether all records could be read."""
+    found, all_read = defaultdict[str, list[tuple[str, Record]]](list), True
+    for snapshot in snapshots:
+        for tag in (tag for tag in snapshot.tags if tag.startswith(_RECORD)):
+            try:
+                record = msgspec.json.decode(unquote(tag.removeprefix(_RECORD)), type=Record)
+                found[record.key].append((snapshot.id, record))
+            except msgspec.MsgspecError:
+                all_read = False
+    return found, all_read
+
+
+def _merged(key: str, records: Iterable[tuple[str, Record]]) -> Record:
+    state = Record(key=key)
+    for _, record in sorted(records, key=lambda each: (each[1].number, each[0])):
+        changes = {name: value for name, value in msgspec.structs.asdict(record).items() if value is not None}
+        # A record after a removal shows that a user has seen the backup, so the removal had lost.
+        removed = record.removed or (state.removed and record.number == state.number)
+        state = msgspec.structs.replace(state, **{**changes, "removed": removed})
+    return state
+
+
+def _data(snapshot: Listed) -> tuple[str, str, int] | None:
+    """Returns the key, the name and the guest of a data snapshot."""
+    key = next((tag.removeprefix(_DATA) for tag in snapshot.tags if tag.startswith(_DATA)), "")
+    for tag in snapshot.tags if key else ():
+        if (named := prune.named(f":{tag}")) is not None:
+            return key, tag, named[1]
+    return None

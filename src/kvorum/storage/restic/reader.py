@@ -1,0 +1,74 @@
+"""Reads the catalogs of repositories, and remembers whether they answered.
+
+Each start of restic takes half a second of processor time to derive its key. So callers share a reading, and
+the state of a storage comes from the last one.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import threading
+import time
+
+import msgspec
+
+from kvorum.storage.errors import StorageError
+from kvorum.storage.restic.catalog import Catalog, Listed, catalog_of
+from kvorum.storage.restic.repository import Repository, ResticError
+
+CHECK_EVERY_S = 300.0
+RETRY_EVERY_S = 30.0
+DEADLINE_S = 60.0
+
+
+class CatalogReader:
+    """Reads the catalog of one repository, with at most one restic at a time. Its methods block."""
+
+    def __init__(self, repository: Repository) -> None:
+        self.repository = repository
+        self._turn = threading.Lock()
+        self._began = -math.inf
+        self._result: Catalog | StorageError | None = None
+
+    def read(self) -> Catalog:
+        """Returns the catalog with all changes before this call. Raises ``StorageError``."""
+        called = time.monotonic()
+        with self._turn:
+            if self._began <= called:
+                self._began = time.monotonic()
+                try:
+                    self._result = self._read()
+                except StorageError as error:
+                    self._result = error
+            return self._last()
+
+    def check(self) -> None:
+        """Raise the ``StorageError`` of the last reading. If that is old, start one in the background."""
+        if self._result is None:
+            self.read()
+        interval_s = CHECK_EVERY_S if isinstance(self._result, Catalog) else RETRY_EVERY_S
+        if time.monotonic() - self._began > interval_s and not self._turn.locked():
+            threading.Thread(target=self._refresh, name="restic", daemon=True).start()
+        self._last()
+
+    def _refresh(self) -> None:
+        with contextlib.suppress(StorageError):  # the next check reports it
+            self.read()
+
+    def _last(self) -> Catalog:
+        result = self._result
+        assert result is not None
+        if isinstance(result, StorageError):
+            raise result.with_traceback(None)
+        return result
+
+    def _read(self) -> Catalog:
+        text = self.repository.run("snapshots", "--json", "--no-lock", deadline_s=DEADLINE_S)
+        try:
+            return catalog_of(msgspec.json.decode(text, type=list[Listed] | None) or [])
+        except msgspec.MsgspecError as error:
+            storage = self.repository.storage
+            raise ResticError(
+                f"storage '{storage}': restic's list of snapshots is invalid: {error}"
+            ) from None

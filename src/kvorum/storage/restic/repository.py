@@ -1,0 +1,212 @@
+"""Runs restic on one repository, and explains its errors. Works with restic 0.14 and newer.
+
+StorageError
+└── ResticError
+    ├── RepositoryMissing   nothing has been created at the address
+    └── RepositoryLocked    the lock of another restic prevents the command
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import datetime
+import os
+import re
+import signal
+import socket
+from collections import deque
+from collections.abc import Callable
+from pathlib import Path
+from urllib.parse import quote
+
+import msgspec
+
+from kvorum.storage.errors import StorageError
+from kvorum.storage.network import programs
+from kvorum.storage.network.programs import ProgramFailed, ProgramSilent
+
+DEADLINE_S = 120.0
+END_S = 10.0
+"""How long an interrupted restic may take to remove its lock."""
+LOCK_WAIT_S = 3600.0
+"""How long a backup waits while the repository is pruned. The lock of a dead node expires in half of it."""
+LOCK_RETRY_S = 10.0
+_LOCK_EXPIRES = datetime.timedelta(minutes=30)
+_MISSING = ("does not exist", "no such file or directory")
+
+
+class ResticError(StorageError):
+    """restic failed. The sentence names the storage."""
+
+
+class RepositoryMissing(ResticError):
+    """There is no repository at the address."""
+
+
+class RepositoryLocked(ResticError):
+    """The lock of another restic prevents the command."""
+
+
+class _Lock(msgspec.Struct):
+    time: datetime.datetime
+    hostname: str = ""
+    pid: int = 0
+
+
+class _Message(msgspec.Struct):
+    message: str
+
+
+class Repository(msgspec.Struct, frozen=True, kw_only=True):
+    """The address and the secrets of a repository. restic gets them by its environment only."""
+
+    storage: str
+    address: str
+    password: str
+    username: str = ""
+    server_password: str = ""
+    folder: str
+    """A directory of this node, for restic's cache and for mounts."""
+
+    def __repr__(self) -> str:
+        return f"Repository({self.address!r})"
+
+    @property
+    def directory(self) -> Path | None:
+        """The repository's directory, or ``None`` if it is on a server."""
+        return Path(self.address) if self.address.startswith("/") else None
+
+    @property
+    def silence(self) -> str:
+        """The sentence for a repository that does not answer."""
+        return f"storage '{self.storage}' does not answer; check '{self.address}', or disable the storage"
+
+    def environment(self) -> dict[str, str]:
+        """Returns the environment variables for restic."""
+        address, login = self.address, {}
+        if self.username and address.startswith("rest:"):
+            user = f"{quote(self.username, safe='')}:{quote(self.server_password, safe='')}"
+            address = address.replace("://", f"://{user}@", 1)
+        elif self.username:
+            login = {"AWS_ACCESS_KEY_ID": self.username, "AWS_SECRET_ACCESS_KEY": self.server_password}
+        return {
+            **os.environ,
+            **login,
+            "LC_ALL": "C",
+            "RESTIC_REPOSITORY": address,
+            "RESTIC_PASSWORD": self.password,
+            "RESTIC_CACHE_DIR": f"{self.folder}/cache",
+        }
+
+    def run(self, *words: str, given: str = "", deadline_s: float = DEADLINE_S) -> str:
+        """Run a short command with input ``given``; returns its output. Blocks. Raises ``StorageError``."""
+        try:
+            return programs.run(("restic", *words), deadline_s, given, self.environment())
+        except ProgramSilent:
+            raise ResticError(self.silence) from None
+        except ProgramFailed as failure:
+            raise self.error(failure.errors) from None
+
+    async def follow(self, *words: str, say: Callable[[str], None]) -> None:
+        """Run a long command, and pass on its lines. It can be cancelled. Raises ``ResticError``."""
+        process = await asyncio.create_subprocess_exec(
+            "restic", *words, env={**self.environment(), "RESTIC_PROGRESS_FPS": "0.1"},
+            stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.STDOUT, start_new_session=True,
+        )  # fmt: skip
+        assert process.stdout is not None
+        last = deque[str](maxlen=20)
+        try:
+            async for line in process.stdout:
+                if text := self._without_secrets(line.decode(errors="replace").strip()):
+                    last.append(text)
+                    say(text)
+                if is_failed_upload(text):
+                    raise self.error(text)
+            if await process.wait():
+                raise self.error("\n".join(last))
+        finally:
+            for number in (signal.SIGINT, signal.SIGKILL):
+                with contextlib.suppress(ProcessLookupError, TimeoutError):
+                    process.send_signal(number)
+                    await asyncio.wait_for(process.wait(), END_S)
+
+    def remove_stale_locks(self) -> None:
+        """Remove the locks that killed programs have left. Blocks. Raises ``StorageError``.
+
+        ``restic unlock`` tests whether the process of a lock exists by sending it SIGHUP. After a reboot,
+        that pid may belong to a guest's QEMU, which would end. So such a lock stays until it expires.
+        """
+        for name in self.run("list", "locks", "--no-lock").split():
+            try:
+                lock = msgspec.json.decode(self.run("cat", "lock", name, "--no-lock"), type=_Lock)
+            except (ResticError, msgspec.MsgspecError):
+                return  # its owner has probably just replaced it
+            if _names_another_program(lock):
+                return
+        self.run("unlock")
+
+    def error(self, output: str) -> ResticError:
+        """Returns the error for what a failed restic has printed."""
+        text = self._without_secrets("\n".join(map(_plain, output.splitlines())))
+        lines = [line for line in text.splitlines() if line.strip()] or ["restic ended without a message"]
+        cause = next((line for line in lines if line.startswith("Fatal: ")), lines[-1]).removeprefix(
+            "Fatal: "
+        )
+        if ssh := [line.removeprefix("subprocess ") for line in lines if line.startswith("subprocess ssh: ")]:
+            cause += f" ({ssh[-1]})"
+        name = f"storage '{self.storage}'"
+        if "is already locked" in text:
+            return RepositoryLocked(f"{name} is locked by another restic; try again when that has ended")
+        if "wrong password" in cause:
+            return ResticError(f"{name}: the password does not open '{self.address}'; enter the right one")
+        if "unable to open config file" in cause and any(each in cause for each in _MISSING):
+            return self.missing()
+        return ResticError(f"{name}: {cause}")
+
+    def missing(self) -> RepositoryMissing:
+        """Returns the error for an address without a repository."""
+        step = (
+            "mount its disk, or create this directory for a new one" if self.directory else "check its server"
+        )
+        return RepositoryMissing(f"storage '{self.storage}' has no repository at '{self.address}'; {step}")
+
+    def _without_secrets(self, text: str) -> str:
+        return text.replace(f":{quote(self.server_password, safe='')}@", ":***@")
+
+
+class Snapshot(msgspec.Struct, frozen=True, kw_only=True):
+    """The snapshot that has the data of a backup."""
+
+    repository: Repository
+    id: str
+    volume: str
+
+    def __str__(self) -> str:
+        return self.volume
+
+
+def is_failed_upload(line: str) -> bool:
+    """Returns whether restic has given up an upload. Then interrupt it, because 0.18 may wait for ever."""
+    return re.match(r"Save\(<data/\w+>\) failed: ", line) is not None
+
+
+def _plain(line: str) -> str:
+    """Returns the text of a line, which newer versions of restic print as JSON."""
+    try:
+        return msgspec.json.decode(line, type=_Message).message
+    except msgspec.MsgspecError:
+        return line
+
+
+def _names_another_program(lock: _Lock) -> bool:
+    if (
+        lock.hostname != socket.gethostname()
+        or datetime.datetime.now(datetime.UTC) - lock.time > _LOCK_EXPIRES
+    ):
+        return False
+    try:
+        return Path(f"/proc/{lock.pid}/comm").read_text(errors="replace") != "restic\n"
+    except OSError:
+        return False

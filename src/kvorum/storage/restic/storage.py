@@ -1,0 +1,286 @@
+"""The ``restic`` kind: a repository for backups, in a directory or on an SFTP, REST or S3 server."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import Callable, Coroutine, Sequence
+from pathlib import Path
+from typing import Any, ClassVar, TypeVar
+
+import msgspec
+
+from kvorum.core.ids import VolumeId
+from kvorum.storage import prune, silence
+from kvorum.storage.entry import StorageEntry
+from kvorum.storage.errors import StorageError
+from kvorum.storage.images import Progress
+from kvorum.storage.kind import (
+    Capabilities,
+    Reserving,
+    StorageKind,
+    StorageStatus,
+    Verification,
+    Volume,
+    Wrong,
+    reserve_silently,
+)
+from kvorum.storage.ova import Part
+from kvorum.storage.restic.address import wrong_address
+from kvorum.storage.restic.catalog import Backup, Catalog, Record
+from kvorum.storage.restic.reader import CatalogReader
+from kvorum.storage.restic.repository import (
+    LOCK_RETRY_S,
+    LOCK_WAIT_S,
+    RepositoryLocked,
+    RepositoryMissing,
+    Snapshot,
+)
+
+T = TypeVar("T")
+FORMAT = "restic"
+MOST_NOTES_BYTES = 8 << 10
+"""Notes are an argument of restic, and each list of the backups reads all of them."""
+CONNECT_DEADLINE_S = 20.0
+CHECK_EVERY_S = 60.0
+FAILED_CHECKS = 3
+"""Work ends after this many failed checks in a row. A backup that fills the line may make one fail."""
+
+
+class ResticStorage(StorageKind):
+    """A repository of restic."""
+
+    type = "restic"
+    keys: ClassVar[tuple[str, ...]] = ("repository", "username", "prune-backups", "shared")
+    holds = ("backup",)
+
+    @classmethod
+    def wrong(cls, entry: StorageEntry) -> Wrong | None:
+        address = entry.options.get("repository", "")
+        if wrong := wrong_address(address):
+            return wrong
+        if "username" in entry.options and not address.startswith(("rest:", "s3:")):
+            return Wrong("username", f"'{address}' takes none", "a user name for rest: and s3:")
+        try:
+            prune.parse(entry.options.get("prune-backups", ""))
+        except ValueError as error:
+            return Wrong("prune-backups", str(error), "rules such as keep-daily=7,keep-weekly=4")
+        return None
+
+    def __init__(self, entry: StorageEntry, reader: CatalogReader) -> None:
+        super().__init__(entry)
+        self._reader = reader
+        self.repository = reader.repository
+
+    @property
+    def silence(self) -> str:
+        return self.repository.silence
+
+    @property
+    def capabilities(self) -> Capabilities:
+        return Capabilities(shared=self.entry.shared, formats=())
+
+    async def connect(self, *, create: bool) -> None:
+        """Check that the secrets open the repository, or ``create`` it. Raises ``StorageError``."""
+        run = self.repository.run
+        try:
+            await asyncio.to_thread(run, "cat", "config", "--no-lock", deadline_s=CONNECT_DEADLINE_S)
+        except RepositoryMissing:
+            if not create:
+                raise
+            await asyncio.to_thread(run, "init")
+
+    async def activate(self) -> None:
+        await self.catalog()
+
+    async def catalog(self, *, create: bool = False) -> Catalog:
+        """Returns the content of the repository. Raises ``StorageError``.
+
+        With ``create``, a server or an empty directory gets a new repository. A missing directory gets none,
+        because its disk is probably not mounted.
+        """
+        try:
+            return await asyncio.to_thread(self._reader.read)
+        except RepositoryMissing:
+            if not create or (self.repository.directory and not await asyncio.to_thread(self._is_empty)):
+                raise
+        await self.connect(create=True)
+        return await self.catalog()
+
+    def list_blocking(self, vmid: int | None = None, content: Sequence[str] = ()) -> list[Volume]:
+        if (content and "backup" not in content) or self._is_empty():
+            return []
+        found = {each.name: each for each in self._reader.read().backups if vmid in (None, each.vmid)}
+        return [self._volume(found[name]) for name in sorted(found)]
+
+    def status_blocking(self) -> StorageStatus:
+        if not self._is_empty():
+            self._reader.check()
+        if (directory := self.repository.directory) is None:
+            return StorageStatus(total=0, used=0, avail=0)  # restic can't ask a server for its space
+        try:
+            space = os.statvfs(directory)
+        except FileNotFoundError:
+            raise self.repository.missing() from None
+        total, free = space.f_blocks * space.f_frsize, space.f_bfree * space.f_frsize
+        return StorageStatus(total=total, used=total - free, avail=space.f_bavail * space.f_frsize)
+
+    async def while_it_answers(self, work: Coroutine[Any, Any, T]) -> T:
+        directory = self.repository.directory
+        return await silence.unless(silence.silent([directory]) if directory else self._silent(), work)
+
+    def location(self, volume: VolumeId) -> str:
+        if prune.named(str(volume)) is None:
+            raise StorageError(f"'{volume}' is not the name of a backup; 'pvesm list {self.id}' shows them")
+        return f"{self.repository.address}#{volume.name}"
+
+    def format(self, volume: VolumeId) -> str:
+        return FORMAT
+
+    async def size(self, volume: VolumeId) -> int:
+        return self._volume(await self._backup(volume)).size
+
+    async def snapshot_of(self, volume: VolumeId) -> Snapshot:
+        """Returns the snapshot with the data of a backup. Raises ``StorageError``."""
+        backup = await self._backup(volume)
+        return Snapshot(repository=self.repository, id=backup.snapshot.id, volume=str(volume))
+
+    async def complete(self, volume: VolumeId, record: Record) -> None:
+        """Make a backup of a data snapshot that was read back. Raises ``StorageError``."""
+        await self._add(record, LOCK_WAIT_S)
+        await self._backup(volume)  # no lock has protected the snapshot since it was read
+
+    async def annotate(self, volume: VolumeId, notes: str | None, protected: bool | None) -> None:
+        if (size := len((notes or "").encode(errors="replace"))) > MOST_NOTES_BYTES:
+            raise StorageError(
+                f"the notes have {size} bytes; shorten them to {MOST_NOTES_BYTES} for storage '{self.id}'"
+            )
+        await self._add(_change(await self._backup(volume), notes=notes, protected=protected), wait_s=0)
+
+    async def verified(self, volume: VolumeId, verification: Verification) -> None:
+        await self._add(_change(await self._backup(volume), verification=verification), LOCK_WAIT_S)
+
+    async def free(self, volume: VolumeId) -> bool:
+        if (backup := (await self.catalog()).named(volume.name)) is None:
+            return False
+        if backup.state.protected:
+            raise StorageError(f"'{volume}' is protected; remove its protection first")
+        await self._add(_change(backup, removed=True), LOCK_WAIT_S)
+        return True
+
+    async def reclaim(self, say: Callable[[str], None], *, full: bool = False) -> None:
+        catalog = await self.catalog()
+        if not (catalog.garbage or catalog.spent or full):
+            return
+        try:
+            if catalog.garbage:
+                await self._run("forget", *catalog.garbage)
+            else:
+                await asyncio.to_thread(self.repository.remove_stale_locks)
+            say(f"freeing unused space on storage '{self.id}'")
+            # restic needs free space to rewrite files that are partly used.
+            limit = ("--max-repack-size", "0") if full else ()
+            await self.while_it_answers(self.repository.follow("prune", *limit, say=say))
+            if catalog.spent:  # until now, they have shown that the repository must be pruned
+                await self._run("forget", *catalog.spent)
+        except RepositoryLocked:
+            say(f"storage '{self.id}' is in use; a later backup job frees the space of removed backups")
+
+    # A repository has no files that other programs could open, and no disks.
+
+    def path(self, volume: VolumeId) -> Path:
+        raise self._only_backups()
+
+    def check_new(self, format: str | None = None) -> str:
+        raise self._only_backups()
+
+    async def allocate(
+        self,
+        vmid: int,
+        size_bytes: int,
+        format: str | None = None,
+        name: str | None = None,
+        reserving: Reserving = reserve_silently,
+    ) -> VolumeId:
+        raise self._only_backups()
+
+    async def grow(self, volume: VolumeId, size_bytes: int) -> None:
+        raise self._only_backups()
+
+    async def import_disk(
+        self,
+        vmid: int,
+        source: Path | Part,
+        format: str | None = None,
+        progress: Progress = lambda fraction: None,
+        reserving: Reserving = reserve_silently,
+        rate_bytes_s: int = 0,
+    ) -> VolumeId:
+        raise self._only_backups()
+
+    def _only_backups(self) -> StorageError:
+        return StorageError(f"storage '{self.id}' only keeps backups made by vzdump; choose another storage")
+
+    def _is_empty(self) -> bool:
+        """Returns whether the address is an empty directory. Blocks."""
+        try:
+            return self.repository.directory is not None and not any(self.repository.directory.iterdir())
+        except OSError:
+            return False
+
+    def _volume(self, backup: Backup) -> Volume:
+        state = backup.state
+        return Volume(
+            volid=f"{self.id}:{backup.name}",
+            content="backup",
+            format=FORMAT,
+            size=state.size or 0,
+            used=state.added or 0,
+            vmid=backup.vmid,
+            ctime=int(backup.snapshot.time.timestamp()),
+            notes=state.notes or None,
+            protected=bool(state.protected),
+            verification=state.verification,
+        )
+
+    async def _backup(self, volume: VolumeId) -> Backup:
+        if (backup := (await self.catalog()).named(volume.name)) is None:
+            raise StorageError(f"volume '{volume}' does not exist; 'pvesm list {self.id}' shows the backups")
+        return backup
+
+    async def _add(self, record: Record, wait_s: float) -> None:
+        """Add a record. While the repository is pruned, wait at most ``wait_s``."""
+        words = ("backup", "--quiet", "--force", "--stdin", "--stdin-filename", "kvorum-record")
+        deadline = time.monotonic() + wait_s
+        while True:
+            try:
+                return await self._run(*words, "--tag", record.tag, given="The tag is the record.\n")
+            except RepositoryLocked:
+                if time.monotonic() >= deadline:
+                    raise
+            await asyncio.sleep(LOCK_RETRY_S)
+
+    async def _run(self, *words: str, given: str = "") -> None:
+        """Run a command that needs a lock, also if a killed restic has left its own."""
+        try:
+            await asyncio.to_thread(self.repository.run, *words, given=given)
+        except RepositoryLocked:
+            await asyncio.to_thread(self.repository.remove_stale_locks)
+            await asyncio.to_thread(self.repository.run, *words, given=given)
+
+    async def _silent(self) -> str:
+        """Returns a sentence when the server has stopped answering."""
+        failed = 0
+        while failed < FAILED_CHECKS:
+            await asyncio.sleep(CHECK_EVERY_S)
+            try:
+                await self.connect(create=False)
+                failed = 0
+            except StorageError:
+                failed += 1
+        return self.silence
+
+
+def _change(backup: Backup, **fields: object) -> Record:
+    return msgspec.structs.replace(Record(key=backup.state.key, number=backup.state.number + 1), **fields)

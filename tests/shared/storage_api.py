@@ -1,0 +1,46 @@
+"""Calls the API methods of storages on one node."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+
+from file_server import FileServer
+
+from kvorum.core.paths import Paths
+from kvorum.interface import Caller, Identity, Router, Services
+from kvorum.server import packages
+from kvorum.storage import Storages
+from kvorum.storage.network.mounts import Mounts
+from kvorum.store.memory import MemoryStore
+
+ROUTER = Router(packages.methods())
+
+
+class Allow:
+    def allowed(self, identity: Identity, path: str, privilege: str) -> bool:
+        return True
+
+    def groups(self, user: str) -> frozenset[str] | None:
+        return frozenset()
+
+
+class World:
+    """A node without tasks."""
+
+    def __init__(self, root: Path) -> None:
+        self.store, services, self.server = MemoryStore("n1"), Services(), FileServer(root)
+        mounts = Mounts(root / "notes", table=self.server.table, run=self.server.run)
+        self.storages = Storages(self.store, Paths.under(root), mounts)
+        services.add(Storages, self.storages)
+        self.caller = Caller(self.store, services, Allow(), None)  # type: ignore[arg-type]
+
+    async def call(self, verb: str, path: str, given: Mapping[str, str] | None = None) -> object:
+        pairs = list((given or {}).items())
+        match = ROUTER.match(verb, path)
+        self.caller.authorise(match, Identity("root@pam"), pairs)
+        return await self.caller.call(match, Identity("root@pam"), pairs)
+
+    def text(self, path: str) -> str | None:
+        file = self.store.read(path)
+        return file.text if file else None

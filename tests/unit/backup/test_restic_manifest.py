@@ -1,0 +1,57 @@
+"""A piece keeps its time only while its content is the same, because restic then skips it."""
+
+import random
+
+import msgspec
+import pytest
+
+from kvorum.backup.errors import DamagedArchive
+from kvorum.backup.restic.manifest import PIECE_BYTES, SCRUB_CYCLE, DiskState, following, parse
+from kvorum.guests.nbd import Extent
+
+BLOCK = PIECE_BYTES // 4
+STORED = '{"version":1,"generation":2,"created":5,"configs":{},"disks":{"d":{"size":1,"generations":[1]}}}'
+
+
+def extents(flags):
+    return [Extent(at * BLOCK, BLOCK, bool(flag)) for at, flag in enumerate(flags)]
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_each_backup_of_a_random_history_equals_the_disk(seed):
+    dice, disk, manifest, files = random.Random(seed), [0] * 13, None, {}
+    for _ in range(50):
+        disk += [0] * dice.choice([0] * 9 + [1, 6])
+        written = dice.sample(range(len(disk)), dice.randrange(4))
+        for at in written:
+            disk[at] = dice.choice([0, dice.random()])
+        changed = extents(at in written for at in range(len(disk))) if dice.random() < 0.9 else None
+        manifest = following(manifest, {"d": DiskState(len(disk) * BLOCK, extents(disk), changed)}, {}, 0)
+        files = {each: files.get(each) or disk[each.number * 4 :][:4] for each in manifest.pieces()}
+        restored = [0] * len(disk)
+        for piece, blocks in files.items():
+            restored[piece.number * 4 : piece.number * 4 + piece.size // BLOCK] = blocks
+        assert restored == disk
+
+
+def test_one_cycle_of_backups_reads_each_unchanged_piece_back_once():
+    disks, read = {"d": DiskState(400 * BLOCK, extents([1] * 400), [])}, []
+    manifest = following(None, disks, {}, 0)
+    assert len(list(manifest.to_read_back())) == 100
+    for _ in range(SCRUB_CYCLE):
+        manifest = following(manifest, disks, {}, 0)
+        read += [piece.number for piece in manifest.to_read_back()]
+    assert sorted(read) == list(range(100))
+
+
+def test_the_stored_format_stays():
+    assert msgspec.json.encode(parse(STORED, "b")).decode() == STORED
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "cause"),
+    [('"version":1', '"version":2', "newer"), ('"d"', '"../d"', "invalid"), ("[1]", "[]", "only a part")],
+)
+def test_a_wrong_manifest_is_refused(old, new, cause):
+    with pytest.raises(DamagedArchive, match=cause):
+        parse(STORED.replace(old, new), "b")

@@ -1,0 +1,143 @@
+"""Repositories of restic by the API: their settings, secrets, state and locks."""
+
+import base64
+import http.server
+import socket
+import subprocess
+import threading
+
+import pytest
+from restic_repository import PASSWORD, create_repository, lock, needs_restic
+from storage_api import World
+
+from kvorum.core.errors import KvorumError
+from kvorum.core.ids import VolumeId
+from kvorum.storage import StorageError, Verification
+from kvorum.storage.restic import reader, storage
+from kvorum.storage.restic.address import wrong_address
+from kvorum.storage.restic.catalog import Record, data_tags
+
+pytestmark = needs_restic
+VOLUME = VolumeId("vault", "backup/vzdump-qemu-100-2026_03_13-21_00_04.restic")
+
+
+@pytest.fixture
+def world(tmp_path):
+    return World(tmp_path)
+
+
+@pytest.fixture
+async def kind(world, tmp_path):
+    create_repository(tmp_path / "vault")
+    await add(world, tmp_path / "vault")
+    return world.storages.get("vault")
+
+
+async def add(world, repository, **more):
+    given = {"type": "restic", "storage": "vault", "repository": str(repository), "password": PASSWORD}
+    await world.call("POST", "/storage", given | more)
+
+
+async def state(world, deadline_s=30):
+    return await world.storages.state(world.storages.config().get("vault"), deadline_s)
+
+
+async def test_adding_a_storage_creates_its_repository(world, tmp_path):
+    await add(world, tmp_path / "new one")
+    assert (tmp_path / "new one/config").exists() and PASSWORD not in world.text("storage.cfg")
+    assert (await state(world)).status.total > 0
+    [row] = await world.call("GET", "/nodes/n1/storage", {"storage": "vault", "format": "1"})
+    assert (row["active"], row["content"], row["shared"]) == (True, "backup", False)
+    await world.call("DELETE", "/storage/vault")
+    assert world.text("priv/storage/vault.pw") is None
+
+
+@pytest.mark.parametrize(
+    ("change", "cause"),
+    [
+        ({"password": "wrong"}, "does not open"),
+        ({"password": ""}, "needs a password"),
+        ({"delete": "password"}, "needs a password"),
+        ({"repository": "/elsewhere"}, "only be set when"),
+        ({"content": "images"}, "can't store 'images'"),
+        ({"server-password": "cat"}, "with a 'username'"),
+    ],
+)
+async def test_a_wrong_change_keeps_the_settings_and_the_password(world, kind, change, cause):
+    before = world.text("storage.cfg"), world.text("priv/storage/vault.pw")
+    with pytest.raises(KvorumError) as raised:
+        await world.call("PUT", "/storage/vault", change)
+    assert cause in f"{raised.value} {vars(raised.value)}"
+    assert (world.text("storage.cfg"), world.text("priv/storage/vault.pw")) == before
+
+
+def test_an_address_runs_no_program_and_has_no_secret():
+    for good in ("sftp:me@nas:/a b", "sftp://me@[::1]:22//a", "rest:http://nas:8000", "s3:example.com/a/b"):
+        assert wrong_address(good) is None
+    for bad in ("", "/", "here", "rclone:a:b", "sftp:-oProxyCommand=x:/a", "rest:http://me:cat@nas/"):
+        assert "cat" not in wrong_address(bad).cause
+
+
+async def test_a_disk_that_is_not_mounted_gets_no_new_repository(world, kind, tmp_path):
+    (tmp_path / "vault").rename(tmp_path / "away")
+    with pytest.raises(StorageError, match="mount its disk"):
+        await kind.catalog(create=True)
+    assert "mount its disk" in (await state(world)).error
+    (tmp_path / "vault").mkdir()
+    assert not (await state(world)).error and await world.storages.content("vault") == []
+
+
+async def test_notes_protection_and_tests_are_kept_in_the_repository(world, kind):
+    kind.repository.run("backup", "--stdin", "--tag", ",".join(data_tags("k", VOLUME.name)), given="data")
+    await kind.complete(VOLUME, Record(key="k", size=4))
+    await kind.annotate(VOLUME, "--a, b\n€", True)
+    await kind.verified(VOLUME, result := Verification(state="ok", time=1, text="it booted"))
+    with pytest.raises(StorageError, match="is protected"):
+        await kind.free(VOLUME)
+    with pytest.raises(StorageError, match="shorten them"):
+        await kind.annotate(VOLUME, "€" * 3000, None)
+    [found] = await world.storages.content("vault", 100)
+    assert (found.notes, found.protected, found.verification) == ("--a, b\n€", True, result)
+    assert await world.storages.content("vault", 101) == []
+
+
+async def test_a_stale_lock_is_removed_without_a_signal_to_the_new_owner_of_its_pid(kind, tmp_path):
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as other:
+        stale = lock(tmp_path / "vault", exclusive=True, pid=other.pid)
+        kind.repository.remove_stale_locks()
+    assert other.returncode == 0
+    kind.repository.remove_stale_locks()
+    assert not stale.exists()
+
+
+async def test_the_server_gets_the_login_and_no_error_shows_it(world, monkeypatch):
+    logins = []
+
+    class Refusing(http.server.BaseHTTPRequestHandler):
+        def do_HEAD(self):
+            logins.append(base64.b64decode(self.headers["Authorization"].split()[1]))
+            self.send_error(401)
+
+    with http.server.HTTPServer(("127.0.0.1", 0), Refusing) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        login = {"username": "anna", "server-password": "t0p@/:"}
+        try:
+            with pytest.raises(StorageError, match="401") as raised:
+                await add(world, f"rest:http://127.0.0.1:{server.server_port}/a", **login)
+        finally:
+            server.shutdown()
+    assert logins[0] == b"anna:t0p@/:" and "t0p" not in str(raised.value) and not world.text("storage.cfg")
+
+
+async def test_a_silent_server_is_reported_and_ends_the_work_on_it(world, monkeypatch):
+    monkeypatch.setattr(reader, "DEADLINE_S", 0.2)
+    monkeypatch.setattr(storage, "CONNECT_DEADLINE_S", 0.1)
+    monkeypatch.setattr(storage, "CHECK_EVERY_S", 0)
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        await add(world, f"rest:http://127.0.0.1:{server.getsockname()[1]}/a", disable="1")
+        await world.call("PUT", "/storage/vault", {"disable": "0"})
+        found = await state(world)
+        assert "does not answer" in found.error and found.entry.shared
+        kind = world.storages.get("vault")
+        with pytest.raises(StorageError, match="does not answer"):
+            await kind.while_it_answers(kind.repository.follow("prune", say=print))
