@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import time
 import uuid
@@ -10,8 +11,9 @@ from kvorum.backup.restore.plan import CONFIG, FIREWALL
 from kvorum.backup.vzdump.hold import Hold, Holds
 from kvorum.backup.vzdump.hook import HookScript
 from kvorum.backup.vzdump.options import BackupOptions, notes
-from kvorum.backup.vzdump.report import InfoLog, ProgressLines
+from kvorum.backup.vzdump.report import InfoLog, ProgressLines, duration
 from kvorum.backup.vzdump.targets import Target, target_of
+from kvorum.backup.vzdump.throttle import Throttle, regulate
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Disk as PackedDisk
 from kvorum.backup.worker.jobs import Packed
@@ -28,6 +30,8 @@ log = logging.getLogger(__name__)
 
 _NOT_KEPT = frozenset({"lock", "parent", "runningcpu", "runningmachine", "vmstate"})
 PURPOSE = "backup"
+_LOW_PRIORITY = 7
+"""From this ``ionice`` on, a backup pauses for its guest."""
 
 
 class GuestBackups:
@@ -119,13 +123,30 @@ class GuestBackups:
 
     async def _pack(self, point: PointInTime, target: Target, lines: ProgressLines) -> Packed:
         """Write the backup while its storage answers. Raises ``KvorumError``."""
-        job, storage = target.job(point.id, *self._content(point)), target.options.storage
-        packing = client.pack(job, lines.said, self._put_behind_guests)
+        storage, packing = target.options.storage, self._run_worker(point, target, lines)
         try:
             return await (self._storages.get(storage).while_it_answers(packing) if storage else packing)
         except KvorumError as error:
             await target.failed(error, lines.log)
             raise
+
+    async def _run_worker(self, point: PointInTime, target: Target, lines: ProgressLines) -> Packed:
+        job = target.job(point.id, *self._content(point))
+        throttle, regulating = Throttle(), list[asyncio.Task[None]]()
+
+        async def started(pid: int) -> None:
+            await self._put_behind_guests(pid)
+            if job.ionice >= _LOW_PRIORITY and (guest := self._manager.running(point.vmid)) is not None:
+                regulating.append(asyncio.create_task(regulate(throttle, guest.monitor, pid, point)))
+
+        try:
+            return await client.pack(job, lines.said, started)
+        finally:
+            for task in regulating:
+                task.cancel()
+            if throttle.paused_s >= 1:
+                paused = duration(throttle.paused_s)
+                lines.log.line(f"backup paused for {paused} while the VM was busy; --ionice 6 prevents this")
 
     async def _put_behind_guests(self, pid: int) -> None:
         """Have a worker slow down the guests as little as possible. A failure is only logged."""

@@ -107,6 +107,7 @@ async def _worker(job: Job) -> AsyncIterator[asyncio.subprocess.Process]:
     """Start a worker, and kill it with its children at the end of the context."""
     process = await asyncio.create_subprocess_exec(
         *_isolation(job),
+        *("setpriv", "--pdeathsig=CONT"),  # a paused worker could not notice the end of the daemon
         sys.executable,
         "-m",
         "kvorum.backup.worker",

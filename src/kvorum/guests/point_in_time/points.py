@@ -10,7 +10,7 @@ import secrets
 import socket
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Collection, Mapping
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO
@@ -89,6 +89,8 @@ class PointInTime:
     lost: str = ""
     """Why the disks can't be read any more; empty while they can."""
     ended: asyncio.Event = field(default_factory=asyncio.Event)
+    scratch_bytes: int = 0
+    """The space that overwritten blocks take in the scratch files. It is measured once a second."""
 
 
 class _Open:
@@ -311,7 +313,8 @@ class PointsInTime:
         """End the point before its scratch files fill their file system."""
         while opened.scratch:
             await asyncio.sleep(WATCH_S)
-            room = await asyncio.to_thread(os.fstatvfs, opened.scratch[0].fileno())
+            files = [file.fileno() for file in opened.scratch]
+            room, opened.point.scratch_bytes = await asyncio.to_thread(_space, files)
             free, total = room.f_bavail * room.f_frsize, room.f_blocks * room.f_frsize
             if free < min(LEAST_FREE * total, LEAST_FREE_BYTES):
                 await asyncio.shield(self._close(opened, self._no_room()))
@@ -333,3 +336,8 @@ class PointsInTime:
             f"can be saved in '{self._scratch}', or no space is left there; free some space, or try "
             "again when the VM writes less"
         )
+
+
+def _space(files: Sequence[int]) -> tuple[os.statvfs_result, int]:
+    """Returns the state of the files' file system, and the bytes that they take. Blocks."""
+    return os.fstatvfs(files[0]), sum(os.fstat(file).st_blocks * 512 for file in files)

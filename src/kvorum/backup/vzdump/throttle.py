@@ -1,0 +1,94 @@
+"""Pauses a backup while it slows down a guest that is busy with writing.
+
+Priorities are not enough. The guest's own QEMU reads the disks for the backup, and most I/O schedulers ignore
+them. So the guest's write rate is measured while the worker runs and while it is paused, and the pauses get
+as long as the guest needs. ``Throttle`` decides, and is pure.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import signal
+import time
+from typing import NamedTuple
+
+from kvorum.guests import GuestError
+from kvorum.guests.point_in_time import PointInTime
+from kvorum.guests.qemu.qmp import Monitor
+
+WORK_S = 0.2
+"""How long the worker runs between two decisions."""
+BUSY = 0.2
+"""A guest is busy if its writes take this part of the time. Otherwise it has time to catch up."""
+ALLOWED_LOSS = 0.05
+LONGEST_PAUSE_S = 9 * WORK_S
+PROBE_EVERY = 25
+"""If the backup does not slow down a busy guest, this is checked again after so many decisions."""
+MOST_PAUSED_S = 1800.0
+MOST_SCRATCH_BYTES = 1 << 30
+"""Beyond these two limits, the backup's end is more urgent than the guest's speed."""
+_MEMORY = 0.8
+"""The weight of earlier measurements against the newest one."""
+
+
+class Writes(NamedTuple):
+    """What a guest has written in a period."""
+
+    seconds: float
+    size: int
+    busy_s: float
+
+
+class Throttle:
+    """Decides how long to pause. Call ``pause_s`` after each period of work, and ``paused`` after a pause."""
+
+    def __init__(self) -> None:
+        self.paused_s = 0.0
+        self._beside = self._alone = 0.0
+        self._unprobed = PROBE_EVERY
+
+    def pause_s(self, beside: Writes, scratch_bytes: int) -> float:
+        """Returns the next pause, or 0, from what the guest has written beside the worker."""
+        is_urgent = self.paused_s >= MOST_PAUSED_S or scratch_bytes >= MOST_SCRATCH_BYTES
+        if is_urgent or beside.busy_s < BUSY * beside.seconds:
+            return 0.0
+        loss = 1 - self._beside / self._alone if self._alone else 0.0
+        if loss > ALLOWED_LOSS:
+            return min(beside.seconds * max(loss / ALLOWED_LOSS - 1, 0.25), LONGEST_PAUSE_S)
+        self._unprobed += 1
+        return WORK_S if self._unprobed >= PROBE_EVERY else 0.0
+
+    def paused(self, beside: Writes, alone: Writes) -> None:
+        """Record what the guest has written before a pause and during it."""
+        self.paused_s += alone.seconds
+        self._beside = _MEMORY * self._beside + beside.size / beside.seconds
+        self._alone = _MEMORY * self._alone + alone.size / alone.seconds
+        self._unprobed = 0
+
+
+async def regulate(throttle: Throttle, monitor: Monitor, worker: int, point: PointInTime) -> None:
+    """Pause and resume the worker's process group until this is cancelled, or QEMU or the worker is gone."""
+    with contextlib.suppress(GuestError, ProcessLookupError):
+        while True:
+            beside = await _writes(monitor, WORK_S)
+            if pause_s := throttle.pause_s(beside, point.scratch_bytes):
+                os.killpg(worker, signal.SIGSTOP)
+                try:
+                    throttle.paused(beside, await _writes(monitor, pause_s))
+                finally:
+                    os.killpg(worker, signal.SIGCONT)
+
+
+async def _writes(monitor: Monitor, seconds: float) -> Writes:
+    first = await _counters(monitor)
+    await asyncio.sleep(seconds)
+    last = await _counters(monitor)
+    return Writes(last.seconds - first.seconds, last.size - first.size, last.busy_s - first.busy_s)
+
+
+async def _counters(monitor: Monitor) -> Writes:
+    disks = [row["stats"] for row in await monitor.execute("query-blockstats") if row.get("qdev")]
+    busy_ns = sum(disk["wr_total_time_ns"] + disk["flush_total_time_ns"] for disk in disks)
+    return Writes(time.monotonic(), sum(disk["wr_bytes"] for disk in disks), busy_ns / 1e9)

@@ -1,0 +1,90 @@
+"""A backup pauses as long as a busy guest needs it, and not otherwise."""
+
+import asyncio
+import random
+import subprocess
+import sys
+import time
+from types import SimpleNamespace
+
+import psutil
+import pytest
+
+from kvorum.backup.vzdump.throttle import (
+    MOST_PAUSED_S,
+    MOST_SCRATCH_BYTES,
+    WORK_S,
+    Throttle,
+    Writes,
+    regulate,
+)
+from kvorum.guests.errors import QmpLost
+
+
+def backup(loss, busy=1.0, work_s=100, scratch=0):
+    """Returns what the guest loses in all, and how many times longer the backup takes."""
+    dice, throttle = random.Random(1), Throttle()
+
+    def writes(seconds, rate):
+        return Writes(seconds, int(seconds * rate * 1e7 * dice.uniform(0.97, 1.03)), seconds * busy)
+
+    for _ in range(round(work_s / WORK_S)):
+        beside = writes(WORK_S, 1 - loss)
+        if pause_s := throttle.pause_s(beside, scratch):
+            throttle.paused(beside, writes(pause_s, 1))
+    longer = 1 + throttle.paused_s / work_s
+    return loss / longer, longer
+
+
+@pytest.mark.parametrize("loss", [0.1, 0.3, 0.6, 0.95])
+def test_a_busy_guest_loses_less_than_a_tenth(loss):
+    lost, longer = backup(loss)
+    assert 0.03 < lost < 0.1 and longer <= 10
+
+
+def test_a_guest_that_gains_nothing_does_not_delay_the_backup():
+    assert backup(0.5, busy=0.1)[1] == 1 and backup(0)[1] < 1.06
+
+
+def test_the_pauses_have_limits():
+    assert backup(0.9, scratch=MOST_SCRATCH_BYTES)[1] == 1
+    assert backup(0.9, work_s=MOST_PAUSED_S)[1] == pytest.approx(2, abs=0.01)
+
+
+async def test_the_worker_runs_on_if_qemu_ends_during_a_pause():
+    with psutil.Popen(["cat"], stdin=subprocess.PIPE, start_new_session=True) as worker:
+
+        async def execute(command):
+            if worker.status() == psutil.STATUS_STOPPED:
+                raise QmpLost("gone")
+            stats = {"wr_bytes": 0, "wr_total_time_ns": time.monotonic_ns(), "flush_total_time_ns": 0}
+            return [{"qdev": "scsi0", "stats": stats}]
+
+        monitor, point = SimpleNamespace(execute=execute), SimpleNamespace(scratch_bytes=0)
+        await asyncio.wait_for(regulate(Throttle(), monitor, worker.pid, point), 30)
+        assert worker.status() != psutil.STATUS_STOPPED
+
+
+DAEMON = """
+import asyncio, os, signal, sys
+from kvorum.backup.worker import client, jobs
+
+async def main():
+    async with client._worker(job := jobs.Look(archive=sys.argv[1])) as worker:
+        worker.stdin.write(client.msgspec.json.encode(job) + b"\\n")
+        os.open(sys.argv[1], os.O_WRONLY)
+        os.killpg(worker.pid, signal.SIGSTOP)
+        os.kill(os.getpid(), signal.SIGKILL)
+
+os.mkfifo(sys.argv[1])
+asyncio.run(main())
+"""
+
+
+@pytest.mark.slow
+def test_a_paused_worker_ends_with_its_daemon(tmp_path):
+    # The worker has the same standard error, so this returns only when both have ended.
+    ended = subprocess.run(
+        [sys.executable, "-c", DAEMON, tmp_path / "fifo"], stderr=subprocess.PIPE, timeout=30
+    )
+    assert ended.returncode == -9
