@@ -248,7 +248,7 @@ def add_files(content: Path, version: str) -> None:
     completions = content / "usr/share/bash-completion/completions"
     completions.mkdir(parents=True)
     for command in sorted({*ALWAYS, *table}):
-        call = f"import sys\nfrom kvorum.cli.main import main\nsys.exit(main({command!r}))\n"
+        call = f"from kvorum.cli.start import start\nstart({command!r})\n"
         put(content / "usr/sbin" / command, f"#!/{HOME}/bin/python -I\n{call}", 0o755)
         if command not in BARE:
             # bash-completion looks for the command's name

@@ -76,6 +76,7 @@ def main(name: str, running: Running) -> None:
     root = parser.parse_args().root
     log_to_stderr()
     allow_many_connections()
+    gc.disable()  # until the daemon is ready: it loads modules, and nearly all new objects stay
     asyncio.run(_run(name, running, Paths.under(root) if root else Paths.system()))
 
 
@@ -86,6 +87,7 @@ async def _run(name: str, running: Running, paths: Paths) -> None:
             async with StoreClient(paths.store_socket) as store, running(store, paths):
                 gc.collect()
                 gc.freeze()  # modules and declarations are never freed, so later collections can skip them
+                gc.enable()
                 notify("READY=1")
                 log.info("%s is ready on node '%s'", name, store.node)
                 staying = asyncio.create_task(stay_small())
