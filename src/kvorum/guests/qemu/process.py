@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import os
 import select
+import shutil
 import signal
 import subprocess
 from collections.abc import Iterable, Sequence
@@ -200,22 +202,31 @@ def last_output(log: Path) -> str:
         return ""
 
 
+def _as_user(identity: Identity | None) -> list[str]:
+    """Returns the command that runs a program as another user.
+
+    ``Popen`` can do this too, but then it copies the daemon by fork, which stops all its threads meanwhile.
+    """
+    if identity is None:
+        return []
+    groups = f"--groups={','.join(map(str, identity.groups))}" if identity.groups else "--clear-groups"
+    return ["setpriv", f"--reuid={identity.uid}", f"--regid={identity.gid}", groups, "--"]
+
+
 def _spawn(arguments: Sequence[str], descriptors: Sequence[int], log: Path, identity: Identity | None) -> int:
-    user = None if identity is None else identity.uid
     try:
+        if shutil.which(arguments[0]) is None:
+            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
         log.write_bytes(b"")
         with log.open("ab") as output:  # append mode, so that the file can be truncated meanwhile
             child = subprocess.Popen(
-                arguments,
+                [*_as_user(identity), *arguments],
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
                 pass_fds=tuple(descriptors),
                 start_new_session=True,
                 cwd="/",
-                user=user,
-                group=None if identity is None else identity.gid,
-                extra_groups=None if identity is None else list(identity.groups),
                 umask=0o077,
             )
     except OSError as error:
