@@ -138,6 +138,28 @@ async def test_a_silent_server_is_reported_and_ends_the_work_on_it(world, monkey
         await world.call("PUT", "/storage/vault", {"disable": "0"})
         found = await state(world)
         assert "does not answer" in found.error and found.entry.shared
+        monkeypatch.setattr(reader.CatalogReader, "read", None)
+        with pytest.raises(StorageError, match="does not answer"):
+            await world.storages.content("vault")
         kind = world.storages.get("vault")
         with pytest.raises(StorageError, match="does not answer"):
             await kind.while_it_answers(kind.repository.follow("prune", say=print))
+
+
+@pytest.mark.parametrize(
+    ("script", "cause"),
+    [
+        (
+            "echo 'Stat(<config/0>) returned error, retrying after 1s: no bucket'; sleep 60",
+            "'vault': no bucket",
+        ),
+        ("echo 'Fatal: unable to start the sftp session, error: EOF'; exit 1", "without a question"),
+    ],
+)
+async def test_a_failed_connection_names_its_cause(world, tmp_path, monkeypatch, script, cause):
+    (tmp_path / "restic").write_text(f"#!/bin/sh\nexec >&2\n{script}")
+    (tmp_path / "restic").chmod(0o700)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    monkeypatch.setattr(storage, "CONNECT_DEADLINE_S", 2)
+    with pytest.raises(StorageError, match=cause):
+        await add(world, tmp_path / "vault")

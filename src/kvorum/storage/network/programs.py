@@ -33,6 +33,9 @@ class ProgramFailed(StorageError):
 class ProgramSilent(StorageError):
     """A program did not end before its deadline. It was killed."""
 
+    errors = ""
+    """Its error output until then."""
+
 
 def run(
     command: Sequence[str], deadline_s: float, given: str = "", settings: Mapping[str, str] | None = None
@@ -59,8 +62,10 @@ def run(
     with process:
         try:
             output, errors = process.communicate(given.encode("utf-8", "replace"), deadline_s)
-        except subprocess.TimeoutExpired:
-            raise ProgramSilent(f"'{command[0]}' did not end within {deadline_s:g} s") from None
+        except subprocess.TimeoutExpired as late:
+            silent = ProgramSilent(f"'{command[0]}' did not end within {deadline_s:g} s")
+            silent.errors = (late.stderr or b"").decode(errors="replace")
+            raise silent from None
         finally:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)

@@ -103,7 +103,9 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
         """Run a short command with input ``given``; returns its output. Blocks. Raises ``StorageError``."""
         try:
             return programs.run(("restic", *words), deadline_s, given, self.environment())
-        except ProgramSilent:
+        except ProgramSilent as silent:
+            if causes := re.findall(r"returned error, retrying after \S+ (.*)", silent.errors):
+                raise self.error(causes[-1]) from None
             raise ResticError(self.silence) from None
         except ProgramFailed as failure:
             raise self.error(failure.errors) from None
@@ -154,11 +156,14 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
         cause = next((line for line in lines if line.startswith("Fatal: ")), lines[-1]).removeprefix(
             "Fatal: "
         )
-        if ssh := [line.removeprefix("subprocess ") for line in lines if line.startswith("subprocess ssh: ")]:
-            cause += f" ({ssh[-1]})"
         name = f"storage '{self.storage}'"
         if "is already locked" in text:
             return RepositoryLocked(f"{name} is locked by another restic; try again when that has ended")
+        if "unable to start the sftp session" in cause:
+            return ResticError(
+                f"{name}: SSH can't log in to '{self.address}'; as root on this node, 'ssh USER@HOST' must "
+                "work without a question"
+            )
         if "wrong password" in cause:
             return ResticError(f"{name}: the password does not open '{self.address}'; enter the right one")
         if "unable to open config file" in cause and any(each in cause for each in _MISSING):

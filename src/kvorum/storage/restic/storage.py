@@ -62,6 +62,8 @@ class ResticStorage(StorageKind):
             return wrong
         if "username" in entry.options and not address.startswith(("rest:", "s3:")):
             return Wrong("username", f"'{address}' takes none", "a user name for rest: and s3:")
+        if address.startswith("s3:") and not entry.options.get("username"):
+            return Wrong("username", "it is missing", "the access key for the bucket")
         try:
             prune.parse(entry.options.get("prune-backups", ""))
         except ValueError as error:
@@ -111,6 +113,7 @@ class ResticStorage(StorageKind):
     def list_blocking(self, vmid: int | None = None, content: Sequence[str] = ()) -> list[Volume]:
         if (content and "backup" not in content) or self._is_empty():
             return []
+        self._reader.check()  # no list waits for a server that is known to be silent
         found = {each.name: each for each in self._reader.read().backups if vmid in (None, each.vmid)}
         return [self._volume(found[name]) for name in sorted(found)]
 
