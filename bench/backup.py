@@ -10,7 +10,8 @@ most that the worker had, with that disk and with an empty one of ``--large`` Gi
 
 ``guests`` has what guests write, and how long a write takes, with and without a backup of their disk.
 ``writing`` does nothing else, 32 KiB at a time, at the end of the disk, which the backup reads last.
-``mixed`` reads and writes 16 KiB at random places, at most 146 times a second.
+``mixed`` reads and writes 16 KiB at random places, at most 146 times a second. ``without_pauses`` is a
+backup with ``--ionice 6``.
 
 ``first_write_ms`` is the time of a write of 4 KiB if each one is the first in its block of 64 KiB, without a
 guest and with nobody reading: to the disk alone, and through QEMU's filter that saves the old block.
@@ -33,7 +34,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Awaitable, Iterator
+from collections.abc import Awaitable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -99,10 +100,11 @@ def mixed_sector(sectors: int) -> bytes:
 
 
 class Written(NamedTuple):
-    """What a guest has written: the rate, and the mean time of a write."""
+    """What a guest has written: the rate, the mean time of a write, and the length of the period."""
 
     mib_s: float
     ms: float
+    seconds: float
 
 
 class Bench:
@@ -117,8 +119,8 @@ class Bench:
         self.jobs = BackupJobs(node.manager, backups, News())  # type: ignore[arg-type]
         self.memory: dict[str, int] = {}
 
-    async def setup(self, data_mib: int, large_gib: int) -> None:
-        """Make the disks."""
+    async def setup(self, data_mib: int, large_gib: int, vmids: Sequence[int]) -> None:
+        """Make these guests with their disks."""
         storages = (self.world.shared.read("storage.cfg") or sys.exit("no storages")).text
         await self.world.shared.write(
             "storage.cfg", storages.replace("shared\n\tcontent images", "shared\n\tcontent backup")
@@ -128,7 +130,7 @@ class Bench:
             WRITING: writing_sector(sectors // 8 * 7, sectors),
             MIXED: mixed_sector(min(sectors, 1 << 24)),
         }
-        for vmid in (DATA, LARGE, WRITING, MIXED):
+        for vmid in vmids:
             size = large_gib << 10 if vmid == LARGE else data_mib
             kind = self.node.storages.get("local")
             volume = await kind.allocate(vmid, size * MIB, "raw")
@@ -146,9 +148,9 @@ class Bench:
         assert volume is not None
         return self.node.storages.of(volume).path(volume)
 
-    async def back_up(self, vmid: int) -> Path:
+    async def back_up(self, vmid: int, ionice: int = 7) -> Path:
         """Do what ``vzdump`` does; returns the file."""
-        merged = {**BUILT_IN, "storage": "shared", "compress": "zstd", "zstd": THREADS}
+        merged = {**BUILT_IN, "storage": "shared", "compress": "zstd", "zstd": THREADS, "ionice": ionice}
         log = Lines()
         with self.watched("backup of an empty disk" if vmid == LARGE else "backup"):
             await self.jobs.run(BackupJob([vmid], BackupOptions.of(merged, THREADS), ""), log, "root@pam")
@@ -174,16 +176,17 @@ class Bench:
 
     async def guest(self, vmid: int, rounds: int) -> dict[str, dict[str, float]]:
         """What a guest writes with and without a backup, by turns."""
-        found: dict[str, list[Written]] = {"alone": [], "with_backup": []}
+        found: dict[str, list[Written]] = {"alone": [], "with_backup": [], "without_pauses": []}
         await self.node.manager.start(vmid)
         await asyncio.sleep(5)
         for _ in range(rounds):
             began = time.monotonic()
             found["with_backup"].append(await self._written(vmid, self.back_up(vmid)))
             found["alone"].append(await self._written(vmid, asyncio.sleep(time.monotonic() - began)))
+            found["without_pauses"].append(await self._written(vmid, self.back_up(vmid, ionice=6)))
         await self.node.manager.stop(vmid)
         return {
-            name: {"mib_s": median([each.mib_s for each in all]), "ms": median([each.ms for each in all])}
+            name: {field: median([getattr(each, field) for each in all]) for field in Written._fields}
             for name, all in found.items()
         }
 
@@ -192,7 +195,8 @@ class Bench:
         before, began = await self._statistics(vmid), time.monotonic()
         await work
         size, count, spent = (b - a for a, b in zip(before, await self._statistics(vmid), strict=True))
-        return Written(size / MIB / (time.monotonic() - began), spent / 1e6 / (count or 1))
+        period = time.monotonic() - began
+        return Written(size / MIB / period, spent / 1e6 / (count or 1), period)
 
     async def _statistics(self, vmid: int) -> tuple[int, int, int]:
         rows = await self.node.manager.need_running(vmid).monitor.execute("query-blockstats")
@@ -277,7 +281,7 @@ async def measure(root: Path, rounds: int, data_mib: int, large_gib: int, group:
     bench = Bench(world)
     if group is not None:
         bench.node.manager.starter.resources = Scopes(group)
-    await bench.setup(data_mib, large_gib)
+    await bench.setup(data_mib, large_gib, (DATA, LARGE, WRITING, MIXED))
     times: dict[str, list[float]] = {
         name: [] for name in ("backup", "nbdcopy", "same_level", "raw", "qcow2", "unzstd")
     }

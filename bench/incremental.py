@@ -1,0 +1,112 @@
+"""Measures backups of a running VM in a repository of restic. Needs QEMU, restic and root, but no lab.
+
+Each round has a new repository. ``first`` saves the whole disk, ``next`` follows 20 writes of 1 MiB at random
+places, and ``restore`` writes a new disk. The baseline is restic alone with the disk's file, in a repository
+with the same key. It reads nothing back.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import random
+import shutil
+import subprocess
+import tempfile
+from collections import defaultdict
+from pathlib import Path
+
+import msgspec
+from backup import DATA, MIB, RESTORED, THREADS, Bench, Lines, World, qemu_facts, seconds
+from figures import median, show
+
+from kvorum.backup.restore.restore import Restores
+from kvorum.backup.vzdump.defaults import BUILT_IN
+from kvorum.backup.vzdump.job import BackupJob
+from kvorum.backup.vzdump.options import BackupOptions
+from kvorum.core.ids import VolumeId
+from kvorum.guests.restoring import RestoreOptions
+from kvorum.storage.restic.storage import ResticStorage
+
+WRITES = 20
+
+
+async def change(bench: Bench, data_mib: int, dice: random.Random) -> None:
+    """Have the guest write new data."""
+    monitor, source = bench.node.manager.need_running(DATA).monitor, bench.world.root / "new"
+    for _ in range(WRITES):
+        source.write_bytes(dice.randbytes(MIB))
+        write = f"write -q -s {source} {dice.randrange(data_mib)}M 1M"
+        command = f'qemu-io -d /machine/peripheral/virtio0/virtio-backend "{write}"'
+        await monitor.execute("human-monitor-command", {"command-line": command})
+
+
+async def one_round(bench: Bench, kind: ResticStorage, data_mib: int, seed: int) -> dict[str, float]:
+    """Returns the figures of two backups and a restore."""
+    root, node, found = bench.world.root, bench.node, {}
+    await kind.connect(create=True)
+    shutil.copytree(root / "vault", root / "plain")
+    plain = msgspec.structs.replace(kind.repository, address=str(root / "plain"), folder=str(root / "plain"))
+    job = BackupJob([DATA], BackupOptions.of({**BUILT_IN, "storage": kind.id}, THREADS), "")
+    for name in ("first", "next"):
+        await change(bench, data_mib, random.Random(f"{seed} {name}"))
+        with bench.watched("backup"):
+            found[f"{name}_s"] = await seconds(bench.jobs.run(job, Lines(), "root@pam"))
+        alone = asyncio.to_thread(plain.run, "backup", str(bench.disk(DATA)), deadline_s=3600)
+        found[f"{name}_baseline_s"] = await seconds(alone)
+        backup = (await node.storages.content(kind.id))[-1]
+        found[f"{name}_added_mib"] = backup.used / MIB
+
+    async def restore() -> None:
+        restores = Restores(node.manager, node.storages, node.unfinished, root / "scratch")
+        snapshot = await kind.snapshot_of(VolumeId.parse(backup.volid))
+        prepared = await restores.prepare(RestoreOptions(RESTORED, "", force=True), snapshot)
+        await restores.make(prepared, who="root@pam", log=Lines())
+
+    def restore_alone() -> None:
+        plain.run("restore", "latest", "--target", str(root / "copy"), deadline_s=3600)
+        subprocess.run(["sync", f"{root}/copy{bench.disk(DATA)}"], check=True)
+
+    with bench.watched("restore"):
+        found["restore_s"] = await seconds(restore())
+    found["restore_baseline_s"] = await seconds(asyncio.to_thread(restore_alone))
+    await asyncio.to_thread(subprocess.run, ["cmp", bench.disk(DATA), bench.disk(RESTORED)], check=True)
+    for name in ("vault", "plain", "copy"):
+        shutil.rmtree(root / name)
+    return found
+
+
+async def measure(root: Path, rounds: int, data_mib: int) -> None:
+    """Print the medians of all rounds."""
+    world, figures = World(root, await qemu_facts()), defaultdict[str, list[float]](list)
+    await world.setup()
+    try:
+        bench = Bench(world)
+        await bench.setup(data_mib, 0, [DATA])
+        section = f"\nrestic: vault\n\trepository {root}/vault\n"
+        await world.shared.write("storage.cfg", bench.node.storages.config().render() + section)
+        await world.shared.write("priv/storage/vault.pw", "bench")
+        kind = bench.node.storages.get("vault")
+        assert isinstance(kind, ResticStorage)
+        await bench.node.manager.start(DATA)
+        for seed in range(rounds):
+            for name, value in (await one_round(bench, kind, data_mib, seed)).items():
+                figures[name].append(value)
+    finally:
+        await world.close()
+    medians = {name: median(values) for name, values in figures.items()}
+    show("incremental", rounds=rounds, data_mib=data_mib, worker_mib=bench.memory, **medians)
+
+
+def main() -> None:
+    """Measure in a directory that is removed afterwards."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--data", type=int, default=1024, help="MiB of data on the disk")
+    given = parser.parse_args()
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as folder:
+        asyncio.run(measure(Path(folder), given.rounds, given.data))
+
+
+if __name__ == "__main__":
+    main()
