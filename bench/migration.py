@@ -244,6 +244,8 @@ def main(rounds: str = str(ROUNDS)) -> None:
         for kind in (*measured,) * int(rounds):
             for source, target in ((here, there), (there, here)):
                 bare, ours = measured[kind]["baseline"], measured[kind]["ours"]
+                # As long as before ours. In a VM, memory that was freed just now is quicker to get again.
+                time.sleep(AROUND_S)
                 of_bare.begin()
                 since = time.monotonic()
                 for name, value in baseline.migrate(source, target, tls=kind == "secure").items():
