@@ -11,7 +11,8 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DELETE_ON_ERROR:
 
-PYTHON ?= python3
+# Debian's Python is built with optimisations. One from pyenv needs about 40 % more time for the same code.
+PYTHON ?= $(if $(and $(wildcard /etc/debian_version),$(wildcard /usr/bin/python3)),/usr/bin/python3,python3)
 BIN := .venv/bin
 VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)
 DEB := dist/kvorum_$(VERSION)_amd64.deb
@@ -24,7 +25,7 @@ TESTS := $(wildcard tests/unit tests/sim tests/lab tests/ui)
 # A second lab beside the first: make lab LAB_DIR=/var/tmp/lab PAGE_PORT=8106
 PAGE_PORT ?= 8006
 LAB := $(BIN)/kvorum lab$(if $(LAB_DIR), --dir $(LAB_DIR))
-BENCHES := migration commands memory guests store cluster ha rights backup replication
+BENCHES := migration commands memory guests store cluster ha rights backup incremental replication
 export KVORUM_LAB_DIR := $(LAB_DIR)
 
 .PHONY: help lab cluster one-node test unit lint ci generate deb page bench soak soak-store soak-ha clean packages requirements
