@@ -5,6 +5,7 @@ What every kind owes is asked in tests/unit/storage/test_kinds.py; here are the 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
@@ -63,7 +64,7 @@ def test_each_kind_says_its_room_and_one_that_can_not_be_used_says_why(kinds: Cl
         (("zfspool", "wrong", "--pool", "tank", "--blocksize", "3k"), "a power of two"),
         (("btrfs", "wrong", "--path", "mnt"), "a path that starts with '/'"),
         (("zfspool", "wrong", "--pool", "tank", "--content", "iso"), "a zfspool storage can't store 'iso'"),
-        (("zfs-pool", "wrong"), "btrfs, cifs, dir, nfs, zfspool"),
+        (("zfs-pool", "wrong"), "btrfs, cifs, dir, nfs, restic, zfspool"),
     ],
 )
 def test_wrong_settings_are_refused_with_what_is_allowed(
@@ -199,3 +200,45 @@ def test_a_real_guest_is_kept_goes_back_and_is_cloned_on_btrfs_and_zfs(kinds: Cl
     for each in (vmid, *map(int, clones)):
         kinds.until("n1", f"! ls -d /mnt/btrfs/images/{each} /tank/*-{each}-* 2>/dev/null", 30)
         assert left(kinds, "n1", each) == []
+
+
+OVERWRITING = r"""#!/usr/bin/python3
+import json, random, socket, sys
+if sys.argv[1] != "post-restart":
+    sys.exit()
+mon, dice = socket.socket(socket.AF_UNIX), random.Random(1)
+mon.connect(f"/run/qemu-server/{sys.argv[3]}.mon")
+stream = mon.makefile("rw")
+def run(command, **arguments):
+    print(json.dumps({"execute": command, "arguments": arguments}), file=stream, flush=True)
+    return next(answer["return"] for answer in map(json.loads, stream) if "return" in answer)
+run("qmp_capabilities")
+for n in range(90):
+    write = f"write {dice.choice(['-z', '-P 9'])} {dice.randrange(120) * 64}k {dice.choice([4, 192])}k"
+    assert not run("human-monitor-command", **{"command-line": f'qemu-io -d scsi{n % 3} "{write}"'}).strip()
+"""
+"""A hook script that has the guest write to its disks between a backup's instant and its reading."""
+
+
+def test_a_backup_has_the_disks_of_all_kinds_at_its_instant(kinds: Cluster, guest: Maker) -> None:
+    drives = [word for n, name in enumerate(KINDS) for word in (f"--scsi{n}", f"{name}:0.015625,format=raw")]
+    vmid = str(guest("n1", *drives))
+
+    def paths() -> list[str]:
+        volumes = re.findall(r"scsi\d: ([^,]+)", kinds.say("n1", "qm", "config", vmid))
+        return [kinds.say("n1", "pvesm", "path", volume).strip() for volume in volumes]
+
+    def sums() -> list[str]:
+        return kinds.say("n1", "sha256sum", *paths()).split()[::2]
+
+    for path in paths():
+        kinds.say("n1", "dd", "if=/dev/urandom", f"of={path}", "bs=1M", "seek=1", "count=5", "conv=notrunc")
+    before, folder = sums(), kinds.say("n1", "mktemp", "-d", "-p", "/var/tmp").strip()
+    kinds.lab.exec("n1", ["install", "/dev/stdin", f"{folder}/hook"], input=OVERWRITING, check=True)
+    kinds.say("n1", "qm", "start", vmid)
+    said = kinds.say("n1", "vzdump", vmid, "--dumpdir", folder, "--script", f"{folder}/hook")
+    kinds.say("n1", "qm", "stop", vmid)
+    assert len({*before, *sums()}) == 6
+    kinds.say("n1", "qmrestore", *re.findall(r"creating vzdump archive '(.*)'", said), vmid, "--force", "1")
+    assert sums() == before
+    kinds.say("n1", "rm", "-r", folder)
