@@ -222,8 +222,9 @@ class World:
 
     def reset(self) -> None:
         """Begin anew; tasks still under way belong to the old world and change nothing here."""
-        kept = {"epoch": self.epoch + 1, "streams": self.streams}
-        self.__dict__.update(new_world().__dict__ | kept)
+        fresh = new_world().__dict__ | {"epoch": self.epoch + 1}
+        del fresh["streams"]  # only the server's thread may write it: a stream may be ending just now
+        self.__dict__.update(fresh)
 
     def inside_of(self, vmid: int, guest: Json) -> Inside:
         if vmid not in self.inside:

@@ -56,9 +56,9 @@ async def test_a_client_has_its_channels_by_one_password_and_qemu_listens_nowher
     talks.append(shown(node, display, session))
     assert await display.link(session.password, DISPLAY, number) == spice_link.OK
     assert len(session.channels) == 2
+    shown_first = await display.picture()  # first, since QEMU may block until a display's client has spoken
     channels = (await node.manager.need_running(100).monitor.execute("query-spice"))["channels"]
     assert {one["channel-type"] for one in channels} == {MAIN, DISPLAY}
-    shown_first = await display.picture()
     assert shown_first.width >= 640 and shown_first.height >= 400 and shown_first.colours > 1
     for client in (display, main):
         await client.close()

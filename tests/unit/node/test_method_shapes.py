@@ -66,9 +66,11 @@ BEYOND = {
     ("POST", "/cluster/config/nodes/{node}"): {"brought", "withdrawal"},
     ("PUT", "/nodes/{node}/network"): {"revert-after"},
     ("GET", "/cluster/ha/status/current"): {"verbose"},
+    ("POST", "/storage"): {"repository", "server-password"},
+    ("PUT", "/storage/{storage}"): {"server-password"},
 }
 """Parameters of ours, which no known client sends: a join by token, one with its guests, how long a change
-of the network may take to prove itself, HA's full status."""
+of the network may take to prove itself, HA's full status, restic's settings."""
 ROOT_ALONE = re.compile(r"/cluster/config.*")
 """The schema says this in prose."""
 
