@@ -25,7 +25,7 @@ TESTS := $(wildcard tests/unit tests/sim tests/lab tests/ui)
 # A second lab beside the first: make lab LAB_DIR=/var/tmp/lab PAGE_PORT=8106
 PAGE_PORT ?= 8006
 LAB := $(BIN)/kvorum lab$(if $(LAB_DIR), --dir $(LAB_DIR))
-BENCHES := migration commands memory guests store cluster ha rights backup incremental replication
+BENCHES := migration commands memory guests store cluster ha rights backup incremental replication replication_age
 export KVORUM_LAB_DIR := $(LAB_DIR)
 
 .PHONY: help lab cluster one-node test unit lint ci generate deb page bench soak soak-store soak-ha clean packages requirements

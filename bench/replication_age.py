@@ -1,0 +1,95 @@
+"""Measures replication on a schedule, on the three nodes of a running lab without other replicas.
+
+``oldest_s`` is the greatest age of a newest restore point: for one guest every second, and for 20 guests
+every 5 s. Each guest rewrites 1 MiB of its disk all the time.
+
+``write_p99_ms`` is the write latency of a guest that writes 16 KiB 73 times a second at random places of
+64 MiB: without replication, and by turns while its job runs without a break, at 2 MB/s.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from boot_sectors import mixed_sector
+from figures import median, ratio, show
+
+from kvorum.lab import Lab
+from kvorum.lab.demo import SHARED_MOUNT, Stage
+
+SCRIPTS = Path(__file__).with_name("replication_node")
+FIRST, MIB, PERIOD_S, ROUNDS = 7700, 1 << 20, 20, 3
+
+
+def measured(stage: Stage, node: str, script: str, *arguments: int) -> float:
+    """Returns what a script prints on a node."""
+    return float(stage.run(node, "python3", "-", *map(str, arguments), input=(SCRIPTS / script).read_text()))
+
+
+@contextlib.contextmanager
+def replicated(stage: Stage, number: int, data_mib: int, requests: int) -> Iterator[str]:
+    """Run a guest that has a first restore point on the next node. Yields its job."""
+    node, target = (stage.nodes[each % 3] for each in (number, number + 1))
+    vmid, job, image = str(FIRST + number), f"{FIRST + number}-0", stage.lab.places.shared / "bench.raw"
+    image.write_bytes(mixed_sector(data_mib * MIB // 512, requests) + os.urandom(data_mib * MIB - 512))
+    disk = f"local:0,import-from={SHARED_MOUNT}/{image.name},format=raw"
+    stage.run(
+        node, "qm", "create", vmid, "--memory", "32", "--vga", "none", "--tablet", "0", "--virtio0", disk
+    )
+    image.unlink()
+    try:
+        stage.run(node, "qm", "start", vmid)
+        stage.run(node, "pvesr", "create-local-job", job, target, "--schedule", "yearly")
+        stage.run(node, "pvesr", "run", "--id", job)
+        yield job
+    finally:
+        stage.run(node, "qm", "stop", vmid)
+        stage.run(node, "qm", "destroy", vmid, "--purge", "1")
+        deadline = time.monotonic() + PERIOD_S
+        while job in stage.run(node, "cat", "/etc/pve/replication.cfg") and time.monotonic() < deadline:
+            time.sleep(0.1)  # the target removes the job after its replica
+
+
+def oldest_s(stage: Stage, guests: int, every_s: int) -> float:
+    """Returns the greatest age of a newest restore point."""
+    with contextlib.ExitStack() as stack:
+        for job in [stack.enter_context(replicated(stage, number, 1, 2)) for number in range(guests)]:
+            stage.run(stage.nodes[0], "pvesr", "update", job, "--schedule", f"*:*:0/{every_s}")
+        time.sleep(2 * every_s + 2)
+        with ThreadPoolExecutor() as threads:
+            ages = threads.map(lambda node: measured(stage, node, "ages.py", 2 * PERIOD_S), stage.nodes)
+            return round(max(ages), 2)
+
+
+def write_p99_ms(stage: Stage) -> dict[str, float | None]:
+    """Returns a guest's write latency without and with a slow replication."""
+    node, alone, beside = stage.nodes[0], [], []
+    with replicated(stage, 0, 64, 8) as job:
+        for _ in range(ROUNDS):
+            alone.append(measured(stage, node, "latency.py", FIRST, PERIOD_S))
+            stage.run(node, "pvesr", "update", job, "--schedule", "*:*:0/1", "--rate", "2")
+            beside.append(measured(stage, node, "latency.py", FIRST, PERIOD_S))
+            stage.run(node, "pvesr", "update", job, "--schedule", "yearly", "--delete", "rate")
+            stage.run(node, "pvesr", "run", "--id", job)  # waits for the run that is under way
+    return {
+        "alone": median(alone),
+        "replicated": median(beside),
+        "ratio": ratio(median(beside), median(alone)),
+    }
+
+
+def main() -> None:
+    """Print the figures."""
+    stage = Stage(Lab())
+    stage.form_cluster()
+    ages = {"one_every_second": oldest_s(stage, 1, 1), "twenty_every_5_s": oldest_s(stage, 20, 5)}
+    show("replication_age", oldest_s=ages, write_p99_ms=write_p99_ms(stage))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,13 @@
+"""Prints the greatest age that a replica's newest restore point reaches on this node within some seconds."""
+
+import json
+import sys
+import time
+from pathlib import Path
+
+end, oldest = time.monotonic() + float(sys.argv[1]), 0.0
+while time.monotonic() < end:
+    for file in Path("/var/lib/kvorum/replicas").glob("*.json"):
+        oldest = max(oldest, time.time() - json.loads(file.read_text())["points"][-1]["at"])
+    time.sleep(0.05)
+print(oldest)
