@@ -41,8 +41,13 @@ class Probe(Generic[T]):
         """Returns a new result if it arrives before the deadline, else the last one with the reason."""
         if self._running is None:
             self._running = self._begin()
+        running = self._running
+        # Not wait_for: in Python 3.11, it loses a cancellation that comes together with the result.
+        await asyncio.wait({running}, timeout=deadline_s)
         try:
-            self._value = await asyncio.wait_for(asyncio.shield(self._running), deadline_s)
+            if not running.done():
+                raise TimeoutError
+            self._value = running.result()
             self._time = time.monotonic()
             self._running = None
             return Answer(self._value, 0.0)
