@@ -66,7 +66,7 @@ _UNPACK = 'zstd -q -dc "$0" > "$1" && sync "$1"'
 
 
 class Written(NamedTuple):
-    """What a guest has written: the rate, the mean time of a write, and the length of the period."""
+    """Holds a guest's write rate, the mean time of a write, and the length of the period."""
 
     mib_s: float
     ms: float

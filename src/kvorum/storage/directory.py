@@ -283,9 +283,7 @@ class DirectoryStorage(DiskStorage):
 
     def status_blocking(self) -> StorageStatus:
         self._activate()
-        info = os.statvfs(self.root)
-        total, free, avail = (count * info.f_frsize for count in (info.f_blocks, info.f_bfree, info.f_bavail))
-        return StorageStatus(total=total, used=total - free, avail=avail)
+        return StorageStatus.of(self.root)
 
     @property
     def _images(self) -> Path:

@@ -7,6 +7,7 @@ access the storage may take long or hang with it, so callers must set deadlines.
 from __future__ import annotations
 
 import asyncio
+import os
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Sequence
@@ -108,6 +109,13 @@ class StorageStatus(msgspec.Struct, frozen=True, kw_only=True):
     total: int
     used: int
     avail: int
+
+    @classmethod
+    def of(cls, directory: Path) -> StorageStatus:
+        """Returns the space of a directory's file system. Blocks. Raises ``OSError``."""
+        info = os.statvfs(directory)
+        total, free, avail = (count * info.f_frsize for count in (info.f_blocks, info.f_bfree, info.f_bavail))
+        return cls(total=total, used=total - free, avail=avail)
 
 
 class Verification(msgspec.Struct, frozen=True, kw_only=True):

@@ -66,6 +66,11 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
         """The size of all disks in bytes."""
         return sum(disk.size for disk in self.disks.values())
 
+    @property
+    def empty_bytes(self) -> int:
+        """The size of all empty pieces."""
+        return self.size - sum(piece.size for piece in self.pieces())
+
     def piece(self, device: str, number: int) -> Piece:
         """Returns one piece, which may be empty."""
         disk = self.disks[device]
@@ -85,12 +90,12 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class DiskState(NamedTuple):
-    """What QEMU knows of a disk."""
+    """Holds a disk's size, and its allocated and changed extents."""
 
     size: int
     allocated: Iterable[Extent]
     changed: Iterable[Extent] | None
-    """What was written since the base, or ``None`` if that is not known."""
+    """The guest has written these extents since the base. It is ``None`` without a dirty bitmap."""
 
 
 class _Versioned(msgspec.Struct):

@@ -50,7 +50,7 @@ def extract(job: Extract, snapshot: Snapshot, say: Say) -> Extracted:
     """Write the disks of a backup. Raises ``KvorumError``."""
     with opened(snapshot, say) as backup, new_disks(job) as disks:
         pace = Pace(backup.manifest.size, job.rate_bytes_s, say)
-        pace.skip(zero=pace.total - sum(piece.size for piece in backup.manifest.pieces()))
+        pace.skip(zero=backup.manifest.empty_bytes)
         for piece, data in backup.read_all(each for each in backup.manifest.pieces() if each.device in disks):
             runs = list(_runs(data))
             for first, end in runs:

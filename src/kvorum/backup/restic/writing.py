@@ -22,7 +22,7 @@ import msgspec
 from kvorum.backup.errors import BackupError
 from kvorum.backup.restic import reading
 from kvorum.backup.restic.filesystem import BackupFiles, mounted
-from kvorum.backup.restic.manifest import EMPTY, PIECE_BYTES, DiskState, Manifest, Piece, following
+from kvorum.backup.restic.manifest import EMPTY, FILE, PIECE_BYTES, DiskState, Manifest, Piece, following
 from kvorum.backup.worker.archives import Pace, Say
 from kvorum.backup.worker.jobs import Notice, Packed, Save
 from kvorum.backup.worker.priority import yield_to_guests
@@ -58,7 +58,7 @@ def save(job: Save, say: Say) -> Packed:
                 changed = stack.enter_context(disk.open(disk.bitmap)).extents()
             states[disk.device] = DiskState(client.size, client.extents(), changed)
         manifest = following(base, states, job.configs, int(time.time()))
-        zero = manifest.size - sum(piece.size for piece in manifest.pieces())
+        zero = manifest.empty_bytes
         reused = sum(piece.size for piece in manifest.pieces() if piece.generation != manifest.generation)
         pace = Pace(manifest.size, job.rate_bytes_s, say)
         pace.skip(zero=zero, reused=reused)
@@ -177,7 +177,7 @@ def _read_back(job: Save, summary: _Summary, source: _Source, say: Say) -> None:
     say(Notice(text=f"reading {size >> 20} MiB back from the repository"))
     with reading.opened(snapshot, say) as backup:
         if backup.manifest != manifest:
-            raise backup.damaged("manifest.json", "it differs from what was written")
+            raise backup.damaged(FILE, "it differs from what was written")
         for piece, data in backup.read_all(pieces()):
             if piece.generation == manifest.generation and not source.had(piece, data):
                 raise backup.damaged(piece.path, "it differs from the disk")

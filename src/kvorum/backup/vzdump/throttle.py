@@ -19,7 +19,7 @@ from kvorum.guests.point_in_time import PointInTime
 from kvorum.guests.qemu.qmp import Monitor
 
 WORK_S = 0.2
-"""How long the worker runs between two decisions."""
+"""The worker runs this long between two decisions."""
 BUSY = 0.2
 """A guest is busy if its writes take this part of the time. Otherwise it has time to catch up."""
 ALLOWED_LOSS = 0.05
@@ -34,7 +34,7 @@ _MEMORY = 0.8
 
 
 class Writes(NamedTuple):
-    """What a guest has written in a period."""
+    """Sums up a guest's writes in a period."""
 
     seconds: float
     size: int

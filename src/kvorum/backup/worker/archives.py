@@ -123,11 +123,9 @@ class Pace:
 
     def skip(self, *, zero: int, reused: int = 0) -> None:
         """Record bytes that need not be read."""
-        self._done, self.zero, self._reused = (
-            self._done + zero + reused,
-            self.zero + zero,
-            self._reused + reused,
-        )
+        self._done += zero + reused
+        self.zero += zero
+        self._reused += reused
 
     def step(self, size: int, zero: int) -> None:
         """Record ``size`` more bytes. The ``zero`` bytes among them don't count for the rate."""

@@ -53,7 +53,7 @@ class PointDisk:
     """The NBD server's socket, which only root can use. The export's name is ``key``."""
     record: str = ""
     by_blocks: bool = False
-    """Whether readers need ``NbdClient``'s option of this name."""
+    """If true, readers must request one block at a time (see ``running.mixes_blocks``)."""
 
     @property
     def incremental(self) -> bool:

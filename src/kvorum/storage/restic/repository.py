@@ -28,9 +28,9 @@ from kvorum.storage.network.programs import ProgramFailed, ProgramSilent
 
 DEADLINE_S = 120.0
 END_S = 10.0
-"""How long an interrupted restic may take to remove its lock."""
+"""An interrupted restic gets this time to remove its lock."""
 LOCK_WAIT_S = 3600.0
-"""How long a backup waits while the repository is pruned. The lock of a dead node expires in half of it."""
+"""A backup waits this long for a locked repository. A dead node's lock expires sooner."""
 LOCK_RETRY_S = 10.0
 _LOCK_EXPIRES = datetime.timedelta(minutes=30)
 _MISSING = ("does not exist", "no such file or directory")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import time
 from collections.abc import Callable, Coroutine, Sequence
 from pathlib import Path
@@ -123,11 +122,9 @@ class ResticStorage(StorageKind):
         if (directory := self.repository.directory) is None:
             return StorageStatus(total=0, used=0, avail=0)  # restic can't ask a server for its space
         try:
-            space = os.statvfs(directory)
+            return StorageStatus.of(directory)
         except FileNotFoundError:
             raise self.repository.missing() from None
-        total, free = space.f_blocks * space.f_frsize, space.f_bfree * space.f_frsize
-        return StorageStatus(total=total, used=total - free, avail=space.f_bavail * space.f_frsize)
 
     async def while_it_answers(self, work: Coroutine[Any, Any, T]) -> T:
         directory = self.repository.directory
