@@ -7,6 +7,7 @@ import logging
 import os
 import time
 from collections.abc import Awaitable, Callable
+from typing import NamedTuple
 
 from kvorum import notifications
 from kvorum.core.errors import KvorumError, NoQuorum
@@ -46,6 +47,13 @@ class JobLog:
         """Does nothing, because no client follows it."""
 
 
+class _Run(NamedTuple):
+    """One run of a job."""
+
+    task: asyncio.Task[Ended]
+    log: JobLog
+
+
 class Runner:
     """All jobs of this node."""
 
@@ -61,10 +69,10 @@ class Runner:
         self._points = points
         self._state = State()
         self._logs: dict[str, JobLog] = {}
-        self._runs: dict[str, asyncio.Task[None]] = {}
+        self._runs: dict[str, asyncio.Task[Ended]] = {}
         self._woken = asyncio.Event()
-        self._begun = asyncio.Event()
-        """Set, and replaced by a new one, when a job starts."""
+        self._next: dict[str, asyncio.Future[_Run | None]] = {}
+        """The next run of each job that somebody waits for. ``None`` if the job was removed before it."""
         self._present = frozenset[str]()
         """The nodes that could be reached when ``_look_for_targets`` last looked."""
 
@@ -78,7 +86,8 @@ class Runner:
             "duration": round(job.duration, 3),
         }  # fmt: skip
         row |= {"error": job.error} if job.error else {}
-        row |= {"next_sync": int(job.due)} if job.due is not None else {}
+        due = job.last_try if job.running else job.due  # so that a run that hangs becomes overdue
+        row |= {"next_sync": int(due)} if due is not None else {}
         return row | ({"pid": os.getpid()} if job.running else {})
 
     def log(self, id: str) -> list[str]:
@@ -86,30 +95,34 @@ class Runner:
         return self._logs[id].lines if id in self._logs else []
 
     def run_now(self, id: str) -> None:
-        """Run a job at once. Raises ``KvorumError`` if it is not an enabled job of this node."""
+        """Start a job as soon as possible. Raises ``KvorumError`` if it is no enabled job of this node."""
+        before = self._runs.get(id)
         self._configure()
-        if id not in self._state.jobs:
-            raise KvorumError(
-                f"replication job '{id}' does not run on node '{self._store.node}': it is disabled, or its "
-                "VM is on another node"
-            )
-        self._take(Asked(id))
+        if id not in self._state.jobs or self._state.jobs[id].removed:
+            raise self._not_enabled(id)
+        if self._runs.get(id) is before:  # otherwise the job is new, and has just started
+            self._take(Asked(id))
 
     async def run(self, id: str, say: Callable[[str], None]) -> None:
-        """Run a job now, pass its log to ``say``, and wait for its end. Raises ``KvorumError`` on failure."""
+        """Make a restore point of the guest's present disks, and pass the job's log to ``say``.
+
+        A run that is under way has older data, so this waits for the next one. Raises ``KvorumError``.
+        """
+        following = self._next.setdefault(id, asyncio.get_running_loop().create_future())
         self.run_now(id)
-        while id not in self._runs:
-            await self._begun.wait()  # other jobs may start first
-        run, told = self._runs[id], 0
+        if not following.done() and id in self._runs:
+            say(f"{id}: waiting for the end of the present run")
+        run, told = await asyncio.shield(following), 0
+        if run is None:
+            raise self._not_enabled(id)
         while True:
-            await asyncio.wait({run}, timeout=0.2)
-            lines = self.log(id)
-            for line in lines[told:]:
+            await asyncio.wait({run.task}, timeout=0.2)
+            for line in run.log.lines[told:]:
                 say(line)
-            told = len(lines)
-            if run.done():
+            told = len(run.log.lines)
+            if run.task.done():
                 break
-        if error := self._state.jobs[id].error if id in self._state.jobs else "":
+        if error := run.task.result().error:
             raise KvorumError(error)
 
     async def run_forever(self) -> None:
@@ -140,6 +153,12 @@ class Runner:
                 run.cancel()
             await asyncio.gather(*self._runs.values(), return_exceptions=True)
 
+    def _not_enabled(self, id: str) -> KvorumError:
+        return KvorumError(
+            f"replication job '{id}' does not run on node '{self._store.node}': it is disabled, or its "
+            "VM is on another node"
+        )
+
     def _here(self, job: Job) -> bool:
         here = self._store.read(config_path(self._store.node, job.vmid)) is not None
         return here and not pending(self._store, job.vmid)
@@ -167,13 +186,14 @@ class Runner:
     def _take(self, event: Event) -> None:
         self._state, started = schedule.step(self._state, event, time.time())
         for id in started:
-            self._runs[id] = asyncio.create_task(self._run(id), name=f"replication {id}")
-        if started:
-            self._begun.set()
-            self._begun = asyncio.Event()
+            said = self._logs[id] = JobLog()
+            task = self._runs[id] = asyncio.create_task(self._run(id, said), name=f"replication {id}")
+            if id in self._next:
+                self._next.pop(id).set_result(_Run(task, said))
+        for id in self._next.keys() - self._state.jobs.keys():
+            self._next.pop(id).set_result(None)
 
-    async def _run(self, id: str) -> None:
-        said = self._logs[id] = JobLog()
+    async def _run(self, id: str, said: JobLog) -> Ended:
         said.line(f"{id}: start replication job")
         try:
             if not self._store.membership.quorate:
@@ -200,6 +220,7 @@ class Runner:
         self._take(ended)
         self._woken.set()
         await self._tell_failure(id, ended)
+        return ended
 
     async def _tell_failure(self, id: str, ended: Ended) -> None:
         job, state = jobs(self._store).get(id), self._state.jobs.get(id)

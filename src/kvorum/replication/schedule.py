@@ -1,10 +1,12 @@
 """Decides when replication jobs run.
 
 This is pure: ``step(state, event)`` returns the next state and the jobs to start. Each job runs only once at
-a time. If another operation is using the guest, the job waits 5 s. A failed job is repeated after 5 s, and
-the pause doubles after each failure, up to five minutes. When its target is back, it is repeated at once, and
-the pauses begin anew. If more jobs are due than may run at once, the one
-that has waited longest is first.
+a time. A job that becomes due during its own run starts again when that run has ended. If more jobs are due
+than may run at once, the one that has waited longest is first.
+
+If another operation is using the guest, the job waits 5 s. A failed job is repeated after 5 s, and the pause
+doubles after each failure, up to five minutes. When its target is back, it is repeated at once, and the
+pauses start at 5 s again.
 """
 
 from __future__ import annotations
@@ -29,6 +31,10 @@ class Job:
     due: float | None
     """The time of the next run, or ``None`` for never."""
     running: bool = False
+    asked: bool = False
+    """Whether a run was requested that has not started yet."""
+    removed: bool = False
+    """Whether the job was removed or disabled during its present run."""
     last_try: float = 0.0
     last_sync: float = 0.0
     """The time of the newest restore point."""
@@ -61,7 +67,7 @@ class Tick:
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """A request to run a job at once."""
+    """A request to run a job at once, or after its present run."""
 
     id: str
 
@@ -93,11 +99,13 @@ def step(state: State, event: Event, now: float) -> tuple[State, tuple[str, ...]
     if isinstance(event, Configured):
         jobs = _configured(jobs, event.jobs, now)
     elif isinstance(event, Asked) and event.id in jobs:
-        jobs[event.id] = replace(jobs[event.id], due=now)
+        jobs[event.id] = replace(jobs[event.id], due=now, asked=True)
     elif isinstance(event, TargetBack):
         jobs |= {id: _target_back(job, now) for id, job in jobs.items() if id in event.ids}
     elif isinstance(event, Ended) and event.id in jobs:
-        jobs[event.id] = _ended(jobs[event.id], event, now)
+        ended = jobs.pop(event.id)
+        if not ended.removed:
+            jobs[event.id] = _ended(ended, event, now)
     # A clock that was set back must not make a job wait until the former time.
     for id, job in jobs.items():
         if job.due is not None and not job.running and job.due > now:
@@ -106,18 +114,20 @@ def step(state: State, event: Event, now: float) -> tuple[State, tuple[str, ...]
     waiting = [(job.due, id) for id, job in jobs.items() if not job.running and job.due is not None]
     started = tuple(id for due, id in sorted(waiting)[: max(0, free)] if due <= now)
     for id in started:
-        jobs[id] = replace(jobs[id], running=True, last_try=now)
+        job = jobs[id]
+        jobs[id] = replace(job, running=True, asked=False, last_try=now, due=_following(job.event, now))
     return State(MappingProxyType(jobs)), started
 
 
 def _configured(jobs: Mapping[str, Job], wanted: Mapping[str, CalendarEvent], now: float) -> dict[str, Job]:
     """Return the configured jobs. A removed job that is still running is kept until it ends."""
-    found = {id: job for id, job in jobs.items() if id in wanted or job.running}
+    kept = {id: job for id, job in jobs.items() if id in wanted or job.running}
+    found = {id: replace(job, removed=id not in wanted) for id, job in kept.items()}
     for id, event in wanted.items():
         if id not in found:
             found[id] = Job(event, now)  # its first restore point is missing, so it is due now
-        elif found[id].event != event:
-            found[id] = replace(found[id], event=event, due=_following(event, now))
+        elif (job := found[id]).event != event:
+            found[id] = replace(job, event=event, due=job.due if job.asked else _following(event, now))
     return found
 
 
@@ -127,17 +137,14 @@ def _target_back(job: Job, now: float) -> Job:
 
 
 def _ended(job: Job, event: Ended, now: float) -> Job:
-    if event.busy:
-        return replace(job, running=False, error=event.error, due=now + FIRST_RETRY_S)
-    if event.error:
-        failed = replace(
-            job, running=False, error=event.error, failures=job.failures + 1, retries=job.retries + 1
-        )
-        return replace(failed, due=now + _pause(failed))
-    return replace(
-        job, running=False, error="", failures=0, retries=0, last_sync=event.sync,
-        duration=max(0.0, now - job.last_try), due=_following(job.event, now),
-    )  # fmt: skip
+    job = replace(job, running=False, error=event.error)
+    if not event.error:
+        duration = max(0.0, now - job.last_try)
+        return replace(job, failures=0, retries=0, last_sync=event.sync, duration=duration)
+    if not event.busy:
+        job = replace(job, failures=job.failures + 1, retries=job.retries + 1)
+    pause = FIRST_RETRY_S if event.busy else _pause(job)
+    return job if job.asked else replace(job, due=now + pause)
 
 
 def _pause(job: Job) -> float:

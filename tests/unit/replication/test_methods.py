@@ -110,10 +110,13 @@ class Sender:
     def __init__(self) -> None:
         self.fails = ""
         self.runs = 0
+        self.may_end = asyncio.Event()
+        self.may_end.set()
 
     async def run(self, job: object, log: JobLog) -> Sent:
         self.runs += 1
-        log.line("sending")
+        log.line(f"sending {self.runs}")
+        await self.may_end.wait()
         if self.fails:
             raise KvorumError(self.fails)
         return Sent(time.time(), 1)
@@ -168,6 +171,31 @@ async def test_the_runner_follows_jobs_and_guests(ctx: Context) -> None:
         runner.run_now("100-0")
     work.cancel()
     await asyncio.gather(work, return_exceptions=True)
+
+
+@pytest.mark.parametrize("disabled", [False, True])
+async def test_a_run_that_began_before_a_request_does_not_answer_it(ctx: Context, disabled: bool) -> None:
+    """Its restore point lacks what the guest has written since, and a migration relies on that data."""
+    sender = Sender()
+    runner = Runner(ctx.store, sender, Receiver(), SimpleNamespace())  # type: ignore[arg-type]
+    await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
+    sender.may_end.clear()
+    runner.run_now("100-0")
+    said: asyncio.Queue[str] = asyncio.Queue()
+    asked = asyncio.create_task(runner.run("100-0", said.put_nowait))
+    assert "waiting for the end of the present run" in await said.get()
+    assert runner.status("100-0")["next_sync"] <= time.time()
+    if disabled:
+        await jobs.update(ctx, UpdateParameters(id="100-0", disable=True))
+        runner._configure()
+    sender.may_end.set()
+    if disabled:
+        with pytest.raises(KvorumError, match="it is disabled"):
+            await asked
+    else:
+        await asked
+        assert [said.get_nowait()[20:] for _ in range(said.qsize())][1] == "sending 2"
+    assert sender.runs == (1 if disabled else 2)
 
 
 async def test_a_failed_job_runs_again_once_its_target_is_back(

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.replication.schedule import (
     FIRST_RETRY_S,
@@ -18,6 +20,7 @@ from kvorum.replication.schedule import (
 NOON = 1_800_000_000.0  # a full minute
 EACH_MINUTE = CalendarEvent.parse("*:*")
 EACH_SECOND = CalendarEvent.parse("*:*:*")
+ENDS = (Ended("100-0", sync=NOON), Ended("100-0", error="no route"), Ended("100-0", error="busy", busy=True))
 
 
 def begun(event: CalendarEvent = EACH_MINUTE, ids: tuple[str, ...] = ("100-0",)) -> State:
@@ -38,7 +41,32 @@ def test_a_job_never_runs_twice_at_once() -> None:
     for after in range(1, 10):
         state, started = step(state, Tick(), NOON + after)
         assert started == ()
-    assert step(state, Ended("100-0", sync=NOON), NOON + 10.5)[0].jobs["100-0"].due == NOON + 11
+
+
+def test_the_times_that_a_run_has_missed_are_made_up_by_one_run() -> None:
+    state, started = step(begun(), Ended("100-0", sync=NOON), NOON + 200)
+    assert started == ("100-0",)
+    state, started = step(state, Ended("100-0", sync=NOON + 200), NOON + 202)
+    assert started == () and state.jobs["100-0"].due == NOON + 240
+
+
+@pytest.mark.parametrize("end", ENDS)
+def test_a_request_during_a_run_starts_another_one(end: Ended) -> None:
+    state, started = step(begun(), Asked("100-0"), NOON + 1)
+    assert started == ()
+    state, _ = step(state, Configured({"100-0": CalendarEvent.parse("yearly")}), NOON + 1.5)
+    state, started = step(state, end, NOON + 2)
+    assert started == ("100-0",)
+    assert step(state, end, NOON + 3)[1] == ()
+
+
+@pytest.mark.parametrize("end", ENDS)
+def test_a_job_that_is_removed_during_its_run_does_not_start_again(end: Ended) -> None:
+    state, _ = step(begun(EACH_SECOND), Asked("100-0"), NOON + 1)
+    state, _ = step(state, Configured({}), NOON + 1)
+    assert step(state, end, NOON + 9) == (State(), ())
+    state, started = step(state, Configured({"100-0": EACH_SECOND}), NOON + 2)
+    assert started == () and step(state, end, NOON + 9)[1] == ("100-0",)
 
 
 def test_a_failed_job_is_tried_again_later_and_later() -> None:
@@ -112,10 +140,11 @@ def test_a_busy_guest_is_no_failure() -> None:
         assert started == ("100-0",)
 
 
-def test_many_frequent_jobs_of_one_node_stay_recent() -> None:
-    """20 jobs run every 5 s. Each run takes 0.8 s, which is long for a busy node."""
-    every, took = CalendarEvent.parse("*:*:0/5"), 0.8
-    ids = [f"{100 + number}-0" for number in range(20)]
+@pytest.mark.parametrize(("jobs", "took"), [(20, 0.8), (7, 2.7)])
+def test_many_frequent_jobs_of_one_node_stay_recent(jobs: int, took: float) -> None:
+    """The jobs run every 5 s on a busy node. In the second case, some runs end after their next time."""
+    every = CalendarEvent.parse("*:*:0/5")
+    ids = [f"{100 + number}-0" for number in range(jobs)]
     state, started = step(State(), Configured(dict.fromkeys(ids, every)), NOON)
     ends, oldest = dict.fromkeys(started, NOON + took), 0.0
     for tenth in range(1, 600):
