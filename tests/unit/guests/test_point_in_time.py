@@ -279,6 +279,15 @@ async def test_an_operation_that_needs_the_disks_ends_the_point(
                 assert point.ended.is_set()
 
 
+async def test_no_other_reader_comes_between_a_backups_lock_and_its_point(reading: Reading) -> None:
+    await reading.node.manager.registry.edit(100, {"lock": "backup"}, who="root@pam")
+    with pytest.raises(GuestLocked, match=r"locked \(backup\)"):
+        async with reading.points.take(100, "replication to n2", reading.log):
+            pass
+    async with reading.points.take(100, "backup", reading.log) as point:
+        assert await reading.read(point.disks["scsi0"]) == 1
+
+
 async def test_a_guest_that_ends_or_starts_ends_the_point(reading: Reading) -> None:
     await reading.node.manager.start(100)
     with pytest.raises(GuestError, match=r"the VM stopped while its disks were being read"):

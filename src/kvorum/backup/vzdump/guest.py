@@ -23,13 +23,12 @@ from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.config import Disk
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.config.drives import is_cloudinit
-from kvorum.guests.point_in_time import PointInTime, PointsInTime
+from kvorum.guests.point_in_time import BACKUP, PointInTime, PointsInTime
 from kvorum.storage import Storages, prune
 
 log = logging.getLogger(__name__)
 
 _NOT_KEPT = frozenset({"lock", "parent", "runningcpu", "runningmachine", "vmstate"})
-PURPOSE = "backup"
 _LOW_PRIORITY = 7
 """From this ``ionice`` on, a backup pauses for its guest."""
 
@@ -69,7 +68,7 @@ class GuestBackups:
             if stopped:
                 await self._manager.start(vmid, skiplock=True, paused=True, say=log.line)
             async with self._points.take(
-                vmid, PURPOSE, log, wanted=_is_included, tracker=target.tracker, base=target.base
+                vmid, BACKUP, log, wanted=_is_included, tracker=target.tracker, base=target.base
             ) as point:
                 log.line(f"started backup task '{uuid.uuid4()}'")
                 if stopped:

@@ -16,10 +16,11 @@ import msgspec
 from kvorum.core.errors import Conflict
 from kvorum.core.intents import Intent, IntentLog
 from kvorum.guests import GuestManager
+from kvorum.guests.point_in_time import BACKUP
 from kvorum.storage import Storages
 from kvorum.storage.network import programs
 
-LOCK = "backup"
+LOCK = BACKUP
 REMOVE_DEADLINE_S = 30.0
 _TRIES = 5
 

@@ -28,6 +28,6 @@ The disks of a stopped guest are read in the same way. Starting the guest ends t
 """
 
 from kvorum.guests.nbd import Extent, NbdClient, NbdError
-from kvorum.guests.point_in_time.points import PointDisk, PointInTime, PointsInTime
+from kvorum.guests.point_in_time.points import BACKUP, PointDisk, PointInTime, PointsInTime
 
-__all__ = ["Extent", "NbdClient", "NbdError", "PointDisk", "PointInTime", "PointsInTime"]
+__all__ = ["BACKUP", "Extent", "NbdClient", "NbdError", "PointDisk", "PointInTime", "PointsInTime"]

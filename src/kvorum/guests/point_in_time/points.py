@@ -19,6 +19,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.errors import GuestError, GuestLocked, QmpLost
+from kvorum.guests.lifecycle.holds import locked
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.nbd import ALLOCATION, NbdClient, NbdError
 from kvorum.guests.point_in_time import running, storage_daemon
@@ -30,6 +31,8 @@ from kvorum.storage import Storages
 log = logging.getLogger(__name__)
 
 SOCKET = "nbd"
+BACKUP = "backup"
+"""The purpose of a backup's point, and the lock that reserves the guest's disks for it."""
 ENDING_S = 0.5
 _BEGIN = "begin to read the disks for "
 Wanted = Callable[[str, Disk], bool]
@@ -159,8 +162,8 @@ class PointsInTime:
         """Hold the guest's disks as they are now while the block runs.
 
         ``wanted`` selects disks; CD drives and cloud-init drives are always left out. The package's docstring
-        explains ``tracker`` and ``base``. Raises ``GuestLocked`` while another reader uses the disks,
-        ``GuestError``, and what the block raises.
+        explains ``tracker`` and ``base``. Raises ``GuestLocked`` while another reader uses the disks or a
+        backup has reserved them, ``GuestError``, and what the block raises.
         """
         opened = await self._begin(vmid, purpose, task_log, wanted, tracker, base)
         point = opened.point
@@ -196,6 +199,8 @@ class PointsInTime:
                 raise GuestLocked(
                     f"VM {vmid}: another operation is already reading its disks ({self.reading(vmid)})"
                 )
+            if purpose != BACKUP and self._manager.registry.lock(vmid) == BACKUP:
+                raise GuestLocked(locked(vmid, BACKUP))
             config = self._manager.registry.config(vmid)
             disks = {
                 key: disk for key, disk in config.disks.items()
@@ -299,7 +304,7 @@ class PointsInTime:
             return
         self._uses[vmid] += not purpose.startswith(_BEGIN)
         guest, opened = self._manager.running(vmid), self._open.get(vmid)
-        if opened is not None and self._manager.registry.lock(vmid) != "backup":
+        if opened is not None and self._manager.registry.lock(vmid) != BACKUP:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(0 if purpose == "start" else PATIENCE_S):
                     await opened.point.ended.wait()
