@@ -143,14 +143,24 @@ def _print_status(told: dict[str, object]) -> None:
     click.echo(f"root's password: {told['password']}")
 
 
-@lab.command("exec", context_settings={"ignore_unknown_options": True})
+_COMMAND_FOLLOWS = {"allow_interspersed_args": False}
+"""All words after the machine's name belong to another program, even ``-h``."""
+
+
+def _passed_on(words: tuple[str, ...]) -> tuple[str, ...]:
+    return words[1:] if words[:1] == ("--",) else words
+
+
+@lab.command("exec", context_settings=_COMMAND_FOLLOWS)
 @click.argument("machine")
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
 @click.pass_obj
 @_report_errors
 def exec_(it: Lab, machine: str, command: tuple[str, ...]) -> None:
     """Run COMMAND in MACHINE. The machine `switch` has this host's files and the lab's network."""
-    sys.exit(_wait(it.popen(machine, command)))
+    if not _passed_on(command):
+        raise click.UsageError("Missing argument 'COMMAND...'.")
+    sys.exit(_wait(it.popen(machine, _passed_on(command))))
 
 
 @lab.command()
@@ -171,14 +181,14 @@ def _wait(process: subprocess.Popen[bytes]) -> int:
         return code if code >= 0 else 128 - code
 
 
-@lab.command(context_settings={"ignore_unknown_options": True})
+@lab.command(context_settings=_COMMAND_FOLLOWS)
 @click.argument("machine")
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 @click.pass_obj
 @_report_errors
 def log(it: Lab, machine: str, arguments: tuple[str, ...]) -> None:
     """Show the journal of MACHINE, even if it is off. ARGUMENTS are for journalctl (-u pvedaemon -f)."""
-    argv = [*it.journal_argv(machine), *arguments]
+    argv = [*it.journal_argv(machine), *_passed_on(arguments)]
     sys.stdout.flush()
     os.execvp(argv[0], argv)  # noqa: S606 (an argument list, no shell)
 

@@ -1,3 +1,6 @@
+from types import SimpleNamespace
+
+import pytest
 from click.testing import CliRunner
 
 from kvorum.lab import Lab
@@ -21,6 +24,19 @@ def test_a_command_on_no_lab_says_how_to_start_one(tmp_path):
         done = run(tmp_path, *arguments)
         assert done.exit_code == 1
         assert done.output == "Error: The lab is not up. Start it with `kvorum lab up`.\n"
+
+
+@pytest.mark.parametrize("words", [["df", "-h"], ["qm", "--help"], ["qm", "set", "--args", "-machine", "--"]])
+@pytest.mark.parametrize("separator", [[], ["--"]])
+def test_all_words_after_the_machine_reach_the_program(tmp_path, monkeypatch, words, separator):
+    given = []
+    ended = SimpleNamespace(wait=lambda: 0)
+    monkeypatch.setattr(Lab, "popen", lambda lab, machine, argv: given.append(list(argv)) or ended)
+    monkeypatch.setattr(Lab, "journal_argv", lambda lab, machine: [])
+    monkeypatch.setattr("os.execvp", lambda program, argv: given.append(argv))
+    for command in ("exec", "log"):
+        assert run(tmp_path, command, "n1", *separator, *words).exit_code == 0
+    assert given == [words, words]
 
 
 def test_an_impossible_lab_is_one_sentence(tmp_path):
