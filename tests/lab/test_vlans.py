@@ -38,7 +38,7 @@ PLUG = """
 import asyncio, json, os, select, subprocess, sys, time
 from pathlib import Path
 from kvorum.guests.config import GuestConfig
-from kvorum.guests.qemu.nic import tap
+from kvorum.guests.qemu.nic import announce, arguments, tap
 
 FORWARDING = "3\\n"
 tap.DEADLINE_S = 100.0  # an emulated processor is slow
@@ -52,15 +52,15 @@ HEADER, KIND = bytes(10), b"\\x88\\xb5"  # the tap's own header; a type of frame
 def show(*command):
     return json.loads(subprocess.run(command, check=True, capture_output=True).stdout)
 
-def received(key):
+def received(key, kind=KIND):
     "The VLAN tags (0: none) of the frames that wait for a guest."
     tags = []
     for fd in taps[key].fds:
         while select.select([fd], [], [], 0)[0]:
             frame = os.read(fd, 65536)[len(HEADER):]
-            if frame[12:14] == KIND:
+            if frame[12:14] == kind:
                 tags.append(0)
-            elif frame[12:14] == b"\\x81\\x00" and frame[16:18] == KIND:
+            elif frame[12:14] == b"\\x81\\x00" and frame[16:18] == kind:
                 tags.append(int.from_bytes(frame[14:16]) & 0xFFF)
     return tags
 
@@ -73,6 +73,14 @@ for sender in taps:
     send(sender)
     heard[sender] = {key: tags for key in taps if (tags := received(key))}
 
+announced, descriptors = {}, len(os.listdir("/proc/self/fd"))
+for sender in taps:
+    announcer = announce.Announcer()
+    announcer.hold(config.nics, {sender: arguments.Link(taps[sender].fds)})
+    announcer.announce()
+    announced[sender] = {key: tags for key in taps if (tags := received(key, b"\\x80\\x35"))}
+assert len(os.listdir("/proc/self/fd")) == descriptors
+
 limited, sent, passed = sys.argv[2], 0, 0
 while sent < 20_000 and sent == passed:  # a round is more than may pass at once
     for _ in range(100):
@@ -82,6 +90,7 @@ while sent < 20_000 and sent == passed:  # a round is more than may pass at once
 print(json.dumps({
     "one_way": [key for key, it in taps.items() if it.one_way],
     "heard": heard,
+    "announced": announced,
     "dropped": sent > passed > 0,
     "vlans": {port["ifname"]: port["vlans"] for port in show("bridge", "-json", "vlan", "show")},
     "links": {link["ifname"]: link.get("master") for link in show("ip", "-json", "link", "show")},
@@ -135,6 +144,10 @@ def test_a_frame_reaches_the_guests_of_its_vlan_and_no_others(plugged: Plugged) 
     assert plugged.heard(everything) == {other: [0]}
     assert plugged.heard(tagged) == {everything: [20], trunk: [0]}
     assert plugged.heard(trunk) == {everything: [20], tagged: [0]}
+
+
+def test_a_migrating_guest_is_announced_in_its_own_vlan(plugged: Plugged) -> None:
+    assert plugged.told["announced"] == plugged.told["heard"]
 
 
 def test_on_another_bridge_a_tag_leads_into_a_bridge_of_that_vlan(plugged: Plugged) -> None:

@@ -135,6 +135,7 @@ class Preparation:
                 only_disks=not request.online,
                 source=request.source,
                 sizes={disk.key: disk.size for disk in request.disks if disk.key in plugged(request)},
+                announcer=session.announcer if request.online else None,
             )
             session.guest = guest
             self._manager.adopt(guest)

@@ -12,6 +12,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
 from kvorum.guests.migration.request import Request
 from kvorum.guests.qemu.guest import RunningGuest
+from kvorum.guests.qemu.nic.announce import Announcer
 
 Arriving: TypeAlias = tuple[Request, dict[str, str]]
 """The record on disk: the request without its key, and the volumes created here, by the keys of their disks.
@@ -28,6 +29,7 @@ class Session:
     intent: Intent[Arriving]
     volumes: dict[str, VolumeId] = field(default_factory=dict)
     guest: RunningGuest | None = None
+    announcer: Announcer = field(default_factory=Announcer)
     watcher: asyncio.Task[None] | None = None
     done: bool = False
     resumed: bool = False

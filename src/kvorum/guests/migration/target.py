@@ -128,6 +128,8 @@ class Incoming:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+        for session in self._sessions.values():
+            session.announcer.close()
 
     def _begin(self, request: Request) -> Session:
         session = Session(request, self._intents.begin(str(request.vmid)))
@@ -162,6 +164,7 @@ class Incoming:
         """Resume the guest. Raises ``Incomplete`` if it can't run, because its memory has not arrived."""
         if not sent and not await arrival.is_whole(guest):
             raise Incomplete(f"VM {guest.vmid}: its memory was not transferred completely")
+        session.announcer.announce()
         if session.volumes:
             with contextlib.suppress(QmpError):  # an earlier attempt has stopped it
                 await guest.monitor.execute("nbd-server-stop")
@@ -260,6 +263,7 @@ class Incoming:
                         request.vmid,
                         request.source,
                     )
+                    session.announcer.close()
                     await session.guest.stop("its migration was cancelled")
             await self._carry_out(session, word.result())
         finally:
@@ -371,6 +375,7 @@ class Incoming:
 
     async def _end(self, session: Session) -> None:
         session.done = True
+        session.announcer.close()
         vmid = session.request.vmid
         if session.resumed:
             self._arrived[vmid] = session.request.token

@@ -35,6 +35,7 @@ from kvorum.guests.qemu.firmware import check_installed, seen_bytes
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.heartbeat import NoMonitor
 from kvorum.guests.qemu.host_resources import HostResources, close_links
+from kvorum.guests.qemu.nic.announce import Announcer
 from kvorum.guests.qemu.nic.arguments import Link
 from kvorum.guests.qemu.process import Process, bind, last_output, start_time
 from kvorum.guests.qemu.qmp import Monitor
@@ -84,11 +85,13 @@ class QemuStarter:
         only_disks: bool = False,
         source: str = "",
         sizes: Mapping[str, int] = MappingProxyType({}),
+        announcer: Announcer | None = None,
     ) -> RunningGuest:
         """Start the guest's QEMU, with the guest paused. After an error, nothing is left.
 
         With ``only_disks``, QEMU only serves the guest's volumes, and the guest never runs in it. ``source``
         is the node from which the guest migrates. ``sizes`` are the sizes of its drives on that node, by key.
+        ``announcer`` gets the guest's taps; the caller closes it, also after an error.
 
         A guest has only one QEMU. Starting another fails while one runs on this node or on any node except
         ``source``. Raises ``StartFailed`` with QEMU's last output, or the ``KvorumError`` that tells what is
@@ -102,8 +105,9 @@ class QemuStarter:
         files = await asyncio.to_thread(descriptors.open_all, config.vmid, config.disks, drives)
         try:
             begun = await self._begin(
-                config, drives, files, only_disks, machine=machine, pinned=pinned, cpu=cpu, incoming=incoming
-            )
+                config, drives, files, only_disks, announcer,
+                machine=machine, pinned=pinned, cpu=cpu, incoming=incoming,
+            )  # fmt: skip
         finally:
             descriptors.close_all(files)
         try:
@@ -119,6 +123,7 @@ class QemuStarter:
         drives: Mapping[str, Drive],
         files: Mapping[str, int],
         only_disks: bool,
+        announcer: Announcer | None,
         **how: Unpack[How],
     ) -> list[Process]:
         """Open the guest's devices, and start QEMU, and also swtpm if the guest has a TPM."""
@@ -128,6 +133,8 @@ class QemuStarter:
         sockets = self.files.listen(config.vmid, socket_names(config))
         begun: list[Process] = []
         try:
+            if announcer is not None:
+                announcer.hold(config.nics, links)
             numbers = {name: server.fileno() for name, server in sockets.items()}
             taps = [fd for link in links.values() for fd in (*link.fds, *link.vhost_fds)]
             identity = self.resources.identity(config.vmid)
@@ -287,7 +294,8 @@ class QemuStarter:
             path, format = Path(disk.file), disk.options.get("format", "raw")
         else:
             kind = self.storages.of(volume)
-            await asyncio.wait_for(kind.activate(), READY_DEADLINE_S)
+            async with asyncio.timeout(READY_DEADLINE_S):
+                await kind.activate()
             await kind.ready(volume)
             path, format = kind.path(volume), kind.format(volume)
         if volume is not None and format == "vmdk":

@@ -1,0 +1,56 @@
+"""Announces the network cards of a migrating guest at the target, before QEMU there can do it.
+
+Switches send a guest's frames to the source until they see its address at the target, and the source drops
+them. QEMU announces the address only when it has loaded the last memory and all devices. Frames that reach
+the target earlier wait in the tap, and the guest answers them when it runs.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import struct
+from collections.abc import Mapping
+
+from kvorum.guests.config import Nic
+from kvorum.guests.qemu.nic.arguments import Link
+
+_TUNGETVNETHDRSZ = 0x800454D7  # linux/if_tun.h
+_BROADCAST = b"\xff" * 6
+_RARP, _ETHERNET, _IPV4, _REVERSE_REQUEST = 0x8035, 1, 0x0800, 3
+_SHORTEST_FRAME = 60
+
+
+def announcement(mac: str) -> bytes:
+    """Returns a broadcast frame from this address. It is a RARP request (RFC 903), which hosts ignore."""
+    own = bytes.fromhex(mac.replace(":", ""))
+    header = struct.pack("!HHHBBH", _RARP, _ETHERNET, _IPV4, 6, 4, _REVERSE_REQUEST)
+    return (_BROADCAST + own + header + (own + bytes(4)) * 2).ljust(_SHORTEST_FRAME, b"\0")
+
+
+class Announcer:
+    """Holds the taps of one guest until ``announce`` or ``close``. A tap exists as long as it is held."""
+
+    def __init__(self) -> None:
+        self._taps: dict[int, str] = {}
+        """The address of each card, by a descriptor of its tap."""
+
+    def hold(self, nics: Mapping[str, Nic], links: Mapping[str, Link]) -> None:
+        """Keep a descriptor of each connected card's tap."""
+        for key, link in links.items():
+            if link.fds and nics[key].mac and not nics[key].link_down:
+                self._taps[os.dup(link.fds[0])] = nics[key].mac
+
+    def announce(self) -> None:
+        """Send one frame from each card, and release the taps. Errors are ignored, since QEMU repeats it."""
+        for tap, mac in self._taps.items():
+            with contextlib.suppress(OSError):
+                (header_bytes,) = struct.unpack("i", fcntl.ioctl(tap, _TUNGETVNETHDRSZ, bytes(4)))
+                os.write(tap, bytes(header_bytes) + announcement(mac))
+        self.close()
+
+    def close(self) -> None:
+        """Release the taps. Can be called again."""
+        while self._taps:
+            os.close(self._taps.popitem()[0])
