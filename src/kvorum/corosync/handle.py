@@ -151,7 +151,8 @@ class Handle:
                     if left <= 0:
                         raise
                 try:
-                    await asyncio.wait_for(woken.wait(), min(pause, left))
+                    async with asyncio.timeout(min(pause, left)):
+                        await woken.wait()
                 except TimeoutError:
                     pause = min(pause * 2, 0.1)
         finally:

@@ -42,7 +42,6 @@ class Probe(Generic[T]):
         if self._running is None:
             self._running = self._begin()
         running = self._running
-        # Not wait_for: in Python 3.11, it loses a cancellation that comes together with the result.
         await asyncio.wait({running}, timeout=deadline_s)
         try:
             if not running.done():

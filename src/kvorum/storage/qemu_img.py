@@ -20,7 +20,8 @@ async def run(arguments: Sequence[str], timeout: float) -> bytes:
     """Run qemu-img and return its output. Raises ``Failed``, and ``StorageError`` after ``timeout``."""
     async with running(arguments) as process:
         try:
-            output, errors = await asyncio.wait_for(process.communicate(), timeout)
+            async with asyncio.timeout(timeout):
+                output, errors = await process.communicate()
         except TimeoutError:
             raise StorageError(
                 f"qemu-img {arguments[0]} '{arguments[-1]}' did not answer within {timeout:g} s; check "
@@ -68,7 +69,8 @@ async def running(arguments: Sequence[str]) -> AsyncIterator[asyncio.subprocess.
             with contextlib.suppress(TimeoutError):
                 # A process that is blocked by a dead storage can't be killed. It ends when the storage is
                 # back.
-                await asyncio.wait_for(process.communicate(), 5.0)
+                async with asyncio.timeout(5.0):
+                    await process.communicate()
 
 
 def part_options(part: Part, prefix: str = "file.") -> Iterator[str]:

@@ -194,7 +194,8 @@ class Systemd:
             future.set_result(self._ended.pop(job))
         self._jobs[str(job)] = future
         try:
-            result = await asyncio.wait_for(future, timeout)
+            async with asyncio.timeout(timeout):
+                result = await future
         except TimeoutError:
             raise SystemdError(f"{unit}: systemd did not finish the job within {timeout:g} s") from None
         finally:
@@ -226,7 +227,8 @@ class Systemd:
             signature=signature,
             body=list(body),
         )
-        reply = await asyncio.wait_for(self._bus.call(message), 30.0)
+        async with asyncio.timeout(30.0):
+            reply = await self._bus.call(message)
         if reply is None or reply.message_type is not MessageType.METHOD_RETURN:
             text = reply.body[0] if reply is not None and reply.body else "no answer"
             raise SystemdError(f"systemd: {member}: {text}")

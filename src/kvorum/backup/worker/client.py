@@ -124,7 +124,8 @@ async def _worker(job: Job) -> AsyncIterator[asyncio.subprocess.Process]:
             os.killpg(process.pid, signal.SIGKILL)
         with contextlib.suppress(TimeoutError):
             # A process that is blocked by a dead storage can't end before the storage returns.
-            await asyncio.wait_for(process.wait(), END_S)
+            async with asyncio.timeout(END_S):
+                await process.wait()
 
 
 def _isolation(job: Job) -> tuple[str, ...]:

@@ -199,7 +199,8 @@ class Clones:
         assert copy.disk.volume is not None
         size = copy.disk.size_bytes if options.snapshot else seen
         if size is None:
-            size = await asyncio.wait_for(copy.source.size(copy.disk.volume), SIZE_DEADLINE_S)
+            async with asyncio.timeout(SIZE_DEADLINE_S):
+                size = await copy.source.size(copy.disk.volume)
         size = seen_bytes(copy.key, size)
         volume = await copy.target.allocate(options.newid, size, copy.format, reserving=under_way.reserving)
         return copy.disk.with_volume(volume, size), size

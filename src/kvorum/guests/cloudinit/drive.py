@@ -92,7 +92,8 @@ class CloudInit:
     async def _snippet(self, key: str, volume: VolumeId) -> str:
         try:
             kind = self._storages.of(volume)
-            return await asyncio.wait_for(kind.access(_read, kind.path(volume)), _DEADLINE_S)
+            async with asyncio.timeout(_DEADLINE_S):
+                return await kind.access(_read, kind.path(volume))
         except (OSError, ValueError, TimeoutError, StorageError) as error:
             why = getattr(error, "strerror", None) or str(error) or "its storage does not answer"
             raise GuestError(f"cicustom: {key}={volume} can't be read: {why}") from error

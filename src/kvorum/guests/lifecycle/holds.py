@@ -26,7 +26,7 @@ class Holds:
         """Hold a guest for one operation. Raises ``GuestLocked`` if another one holds it for too long."""
         lock = self._locks.setdefault(vmid, asyncio.Lock())
         try:
-            async with asyncio.timeout(BUSY_WAIT_S):  # wait_for may lose a cancellation before Python 3.12
+            async with asyncio.timeout(BUSY_WAIT_S):
                 await lock.acquire()
         except TimeoutError:
             holder = self._holders.get(vmid, "another operation")

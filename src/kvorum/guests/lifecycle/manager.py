@@ -404,7 +404,8 @@ class GuestManager:
         """Wait for the end of QEMU, log whether it was expected, and clean up."""
         await guest.process.ended.wait()
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(guest.monitor.closed.wait(), 5.0)
+            async with asyncio.timeout(5.0):
+                await guest.monitor.closed.wait()
         if guest.end_reason:
             log.info("VM %d: ended: %s", guest.vmid, guest.end_reason)
         else:
@@ -427,4 +428,5 @@ class GuestManager:
     async def _gone(self, vmid: int) -> None:
         """Wait until ``_watch`` has cleaned up after an ended guest."""
         if task := self._watchers.get(vmid):
-            await asyncio.wait_for(asyncio.shield(task), 10.0 + hooks.DEADLINE_S)
+            async with asyncio.timeout(10.0 + hooks.DEADLINE_S):
+                await asyncio.shield(task)

@@ -55,5 +55,5 @@ class Publisher:
             for key, records in ((stray_qemus.KEY, strays), (KEY, self._records.all())):
                 await self._store.publish(key, encode_records(records, compressed=compressed), TTL_S)
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout_at(due):  # wait_for may lose a cancellation before Python 3.12
+            async with asyncio.timeout_at(due):
                 await self._changed.wait()

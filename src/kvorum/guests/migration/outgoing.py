@@ -159,7 +159,8 @@ class Outgoing:
         for disk in request.disks:
             if not disk.shared:
                 volume = VolumeId.parse(disk.volid)
-                size = await asyncio.wait_for(self._storages.of(volume).size(volume), SIZE_DEADLINE_S)
+                async with asyncio.timeout(SIZE_DEADLINE_S):
+                    size = await self._storages.of(volume).size(volume)
                 size = seen_bytes(disk.key, size)
                 if disk.key in plugged(request) and (guest := self._manager.running(self._options.vmid)):
                     size = await block_nodes.size(guest.monitor, disk.key)

@@ -72,13 +72,15 @@ async def probe(binary: str, accelerator: str = "kvm", deadline_s: float = DEADL
         except OSError as error:
             return Accelerator("tcg", f"'{binary}' can't be run: {error.strerror}")
         try:
-            _, errors = await asyncio.wait_for(process.communicate(), deadline_s)
+            async with asyncio.timeout(deadline_s):
+                _, errors = await process.communicate()
         except TimeoutError:
             return Accelerator("tcg", f"KVM could not start a guest in 64-bit mode within {deadline_s:g} s")
         finally:
             if process.returncode is None:
                 process.kill()
-                await asyncio.wait_for(process.communicate(), 10.0)
+                async with asyncio.timeout(10.0):
+                    await process.communicate()
     if process.returncode == _PROBE_STATUS:
         return Accelerator(accelerator)
     lines = errors.decode(errors="replace").strip().splitlines()

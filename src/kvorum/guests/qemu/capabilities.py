@@ -50,7 +50,8 @@ async def _ask(binary: str) -> tuple[str, dict[str, str], frozenset[str], bool]:
     except OSError as error:
         raise StartFailed(f"'{binary}' can't be run: {error.strerror}; install qemu-system-x86") from error
     try:
-        output, errors = await asyncio.wait_for(process.communicate(script.encode()), _DEADLINE_S)
+        async with asyncio.timeout(_DEADLINE_S):
+            output, errors = await process.communicate(script.encode())
     except TimeoutError:
         raise StartFailed(f"'{binary}' did not answer within {_DEADLINE_S:g} s") from None
     finally:

@@ -145,7 +145,7 @@ class RunningGuest:
         while tasks:
             for task in tasks:
                 task.cancel()
-            _, tasks = await asyncio.wait(tasks, timeout=0.1)  # wait_for may lose a cancellation before 3.12
+            _, tasks = await asyncio.wait(tasks, timeout=0.1)  # a library may lose a cancellation
         await self.monitor.close()
         for process in (self.process, self.tpm):
             if process is not None:

@@ -140,7 +140,8 @@ class Making:
             size_bytes = _whole_kib(size_gib * (1 << 30))
             made = await kind.allocate(self._vmid, size_bytes, format, reserving=reserving)
         else:
-            size = await asyncio.wait_for(kind.size(volume), _SIZE_DEADLINE_S)
+            async with asyncio.timeout(_SIZE_DEADLINE_S):
+                size = await kind.size(volume)
             return disk if "size" in disk.options else disk.with_volume(volume, size)
         size = (await inspect(kind.path(made), kind.format(made))).virtual_size
         self._log(f"{key}: successfully created disk '{made},size={render_size(size)}'")
@@ -150,7 +151,8 @@ class Making:
         """Add the size of a CD, because clients expect it. A CD that does not exist yet has none."""
         options = {key: value for key, value in disk.options.items() if key != "size"}
         with contextlib.suppress(KvorumError, TimeoutError):
-            size = await asyncio.wait_for(self._storages.of(volume).size(volume), _SIZE_DEADLINE_S)
+            async with asyncio.timeout(_SIZE_DEADLINE_S):
+                size = await self._storages.of(volume).size(volume)
             options["size"] = render_size(size)
         return replace(disk, options=options)
 

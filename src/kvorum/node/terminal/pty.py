@@ -78,7 +78,8 @@ class Pty:
         """Close the terminal, and kill the program if it does not end."""
         os.close(self._master)
         try:
-            await asyncio.wait_for(self._process.wait(), END_TIMEOUT_S)
+            async with asyncio.timeout(END_TIMEOUT_S):
+                await self._process.wait()
         except TimeoutError:
             with contextlib.suppress(ProcessLookupError):
                 self._process.kill()

@@ -132,7 +132,8 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
             for number in (signal.SIGINT, signal.SIGKILL):
                 with contextlib.suppress(ProcessLookupError, TimeoutError):
                     process.send_signal(number)
-                    await asyncio.wait_for(process.wait(), END_S)
+                    async with asyncio.timeout(END_S):
+                        await process.wait()
 
     def remove_stale_locks(self) -> None:
         """Remove the locks that killed programs have left. Blocks. Raises ``StorageError``.

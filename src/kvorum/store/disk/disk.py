@@ -79,7 +79,8 @@ class Disk:
 
     async def settle(self) -> None:
         """Wait until the database has every record written so far. Call it before reading the history."""
-        await asyncio.wait_for(asyncio.wrap_future(self._checkpointer.settle()), 10)
+        async with asyncio.timeout(10):
+            await asyncio.wrap_future(self._checkpointer.settle())
 
     async def close(self, timeout: float = 10.0) -> None:
         """Write the remaining records and close the files. Waits at most ``timeout`` seconds."""

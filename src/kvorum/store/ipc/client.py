@@ -57,7 +57,8 @@ class StoreClient(Store):
         """Connect and fill the mirror. Raises ``Unreachable`` if pve-cluster doesn't answer in time."""
         self._task = asyncio.get_running_loop().create_task(self._run())
         try:
-            await asyncio.wait_for(self._connected.wait(), timeout)
+            async with asyncio.timeout(timeout):
+                await self._connected.wait()
         except TimeoutError:
             await self.close()
             raise Unreachable(
@@ -251,7 +252,8 @@ class StoreClient(Store):
         self._waiting[message.id] = future
         try:
             writer.write(data)
-            return await asyncio.wait_for(future, timeout)
+            async with asyncio.timeout(timeout):
+                return await future
         except TimeoutError:
             raise OutcomeUnknown(
                 "the store did not answer in time; check whether the change took effect before you try again"

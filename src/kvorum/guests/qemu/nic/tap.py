@@ -54,7 +54,8 @@ async def open_tap(vmid: int, key: str, nic: Nic) -> Taps:
         raise ValueError(f"{key} has no bridge")
     name = tap_name(vmid, int(key[3:]))
     try:
-        return await asyncio.wait_for(asyncio.to_thread(_open, name, key, nic, nic.bridge), DEADLINE_S)
+        async with asyncio.timeout(DEADLINE_S):
+            return await asyncio.to_thread(_open, name, key, nic, nic.bridge)
     except TimeoutError:
         raise GuestError(
             f"'{name}' could not be connected to '{nic.bridge}' within {DEADLINE_S:g} s"
