@@ -75,11 +75,11 @@ async def measure(root: Path) -> None:
             subprocess.run(create, check=True)
             async with contextlib.AsyncExitStack() as stack:
                 node = storage_daemon.node(Source(target, "qcow2"), read_only=False)
-                door = await serve(stack, "127.0.0.1", {"disk": node}, tls=tls)
+                endpoint = await serve(stack, "127.0.0.1", {"disk": node}, tls=tls)
                 options = "driver=nbd,server.type=inet,server.host=127.0.0.1,export=disk,tls-creds=tls"
                 command = ["qemu-img", "convert", "--object", secret.option(tls, "client"), "-n", "-W"]
                 command += ["--target-is-zero", "--image-opts", f"driver=qcow2,file.filename={disk}"]
-                command += ["--target-image-opts", f"{options},server.port={door.port}"]
+                command += ["--target-image-opts", f"{options},server.port={endpoint.port}"]
                 await asyncio.to_thread(subprocess.run, command, check=True)
             await asyncio.to_thread(subprocess.run, ["sync", str(target)], check=True)
             target.unlink()

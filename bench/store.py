@@ -33,7 +33,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.lab import Lab, plan
 from kvorum.lab.demo import Stage
 
-Told: TypeAlias = dict[str, Any]
+Figures: TypeAlias = dict[str, Any]
 """What a probe says, as JSON has it."""
 
 NODES = 3
@@ -110,13 +110,13 @@ class Nodes:
         for node in self.names:
             self._stage.run(node, "rm", "-rf", INSIDE)
 
-    def probe(self, node: str, *words: str | int) -> Told:
+    def probe(self, node: str, *words: str | int) -> Figures:
         """What the probe in a node tells; raises ``LabError`` with its words when it fails."""
         argv = [PYTHON, INSIDE, *map(str, words)]
-        told: Told = json.loads(self._stage.lab.exec(node, argv, timeout_s=PROBE_S, check=True).stdout)
+        told: Figures = json.loads(self._stage.lab.exec(node, argv, timeout_s=PROBE_S, check=True).stdout)
         return told
 
-    def probe_all(self, *words: str | int) -> dict[str, Told]:
+    def probe_all(self, *words: str | int) -> dict[str, Figures]:
         """The same in all nodes at once."""
         with ThreadPoolExecutor(len(self.names)) as pool:
             told = pool.map(lambda node: self.probe(node, *words), self.names)
@@ -149,13 +149,13 @@ class Nodes:
                 process.wait(30)
 
 
-def shown(rows: dict[str, Told]) -> dict[str, Told]:
+def shown(rows: dict[str, Figures]) -> dict[str, Figures]:
     """The figures of raw rows, each beside its floors and its goal."""
     return {name: _figures(name, row) for name, row in rows.items()}
 
 
-def _figures(name: str, row: Told) -> Told:
-    told: Told = {**spread(row["ms"]), "samples": len(row["ms"])}
+def _figures(name: str, row: Figures) -> Figures:
+    told: Figures = {**spread(row["ms"]), "samples": len(row["ms"])}
     goal = GOALS_MS.get(name)
     if "per_second" in row:
         told["per_second"] = round(row["per_second"], 1)
@@ -180,12 +180,12 @@ def _figures(name: str, row: Told) -> Told:
     return told
 
 
-def _met(reached: bool, row: Told) -> bool | None:
+def _met(reached: bool, row: Figures) -> bool | None:
     """Whether a goal was met; ``None`` when it was not and the disk was too slow for it to hold."""
     return None if not reached and median(row["fdatasync_ms"]) >= GOALS_HOLD_BELOW_MS else reached
 
 
-def measure(nodes: Nodes, options: argparse.Namespace) -> Told:
+def measure(nodes: Nodes, options: argparse.Namespace) -> Figures:
     """All of it, from the first row to the idle store at the end."""
     quick = options.quick
     count = QUICK_SAMPLES if quick else SAMPLES
@@ -229,7 +229,7 @@ def measure(nodes: Nodes, options: argparse.Namespace) -> Told:
     }  # fmt: skip
 
 
-def floors(nodes: Nodes, options: argparse.Namespace) -> Told:
+def floors(nodes: Nodes, options: argparse.Namespace) -> Figures:
     """The two floors of each node, one node after the other."""
     count = QUICK_SAMPLES if options.quick else SAMPLES
     told = {}
@@ -246,7 +246,7 @@ def main() -> None:
     parser.add_argument("--floor-only", action="store_true")
     parser.add_argument("--alone", action="store_true")
     options = parser.parse_args()
-    run: Callable[[Nodes, argparse.Namespace], Told] = floors if options.floor_only else measure
+    run: Callable[[Nodes, argparse.Namespace], Figures] = floors if options.floor_only else measure
     try:
         stage = Stage(Lab())
         if len(stage.nodes) < NODES:

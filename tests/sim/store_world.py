@@ -42,7 +42,6 @@ from kvorum.store.protocol import (
     Event,
     LeaseTaken,
     Leave,
-    Meet,
     MembersChanged,
     Multicast,
     Note,
@@ -54,6 +53,7 @@ from kvorum.store.protocol import (
     Request,
     RequestOverdue,
     SendDatagram,
+    SetPeers,
     StartTimer,
     StatusChanged,
     Stored,
@@ -279,7 +279,7 @@ class World:
                 case SendDatagram(to, frame):
                     for member in to:
                         self.send_datagram(node, self.nodes[member], frame)
-                case Meet():
+                case SetPeers():
                     pass
                 case Persist(record):
                     node.unsynced.append((record, self.now))

@@ -20,7 +20,7 @@ MOST_BYTES = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
-class Brought:
+class GuestImport:
     """A joining node's guests (vmid to configuration) and its storage.cfg."""
 
     guests: Mapping[str, str] = field(default_factory=dict)
@@ -31,10 +31,10 @@ class Brought:
         return json.dumps({"guests": dict(self.guests), "storages": self.storages})
 
 
-def read_brought(text: str | None) -> Brought:
+def read_import(text: str | None) -> GuestImport:
     """Parse what a node sent; raises ``ValueError`` with a sentence."""
     if text is None:
-        return Brought()
+        return GuestImport()
     try:
         raw = json.loads(text)
         guests, storages = dict(raw["guests"]), str(raw["storages"])
@@ -45,10 +45,10 @@ def read_brought(text: str | None) -> Brought:
     for vmid, configuration in guests.items():
         if not _VMID.fullmatch(vmid) or not isinstance(configuration, str):
             raise ValueError(f"'{vmid}' is not a guest with a configuration")
-    return Brought(guests, storages)
+    return GuestImport(guests, storages)
 
 
-def clashes(brought: Brought, taken: Mapping[str, str], node: str) -> list[str]:
+def clashes(brought: GuestImport, taken: Mapping[str, str], node: str) -> list[str]:
     """Returns a sentence if guests have ids that the cluster uses. ``taken`` maps its vmids to files."""
     both = [v for v in brought.guests if v in taken and not taken[v].startswith(f"nodes/{node}/")]
     if not both:
@@ -60,7 +60,7 @@ def clashes(brought: Brought, taken: Mapping[str, str], node: str) -> list[str]:
     ]
 
 
-def with_storages(cluster: str, brought: Brought, node: str) -> tuple[str, list[str]]:
+def with_storages(cluster: str, brought: GuestImport, node: str) -> tuple[str, list[str]]:
     """Returns the cluster's storage.cfg with the node's own storages, limited to this node, and all refusals.
 
     Two storages of the same name count as the same if their type and location are the same.

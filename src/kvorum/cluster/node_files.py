@@ -154,12 +154,12 @@ def _authority(draft: _Draft) -> Pair:
 
 
 def _node_certificate(
-    draft: _Draft, authority: Pair, addresses: Sequence[str], fqdn: str, anew: bool
+    draft: _Draft, authority: Pair, addresses: Sequence[str], fqdn: str, renew: bool
 ) -> None:
     node = draft.store.node
     path = f"nodes/{node}/pve-ssl"
     certificate, key = draft.store.read(f"{path}.pem"), draft.store.read(f"{path}.key")
-    if certificate is not None and key is not None and not anew:
+    if certificate is not None and key is not None and not renew:
         pair = Pair(certificate.data, key.data)
         if certificates.serves(pair, authority.certificate, node, addresses, _now()):
             return

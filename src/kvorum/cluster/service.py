@@ -26,7 +26,7 @@ from kvorum.cluster.qdevice.corosync import CorosyncVote
 from kvorum.cluster.qdevice.follower import DeviceFollower
 from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.cluster.rename.local import LocalName
-from kvorum.cluster.rename.restart_daemon import daemon_anew
+from kvorum.cluster.rename.restart_daemon import restart_daemon
 from kvorum.cluster.rename.steps import Renaming, recover_rename
 from kvorum.cluster.saga import Journal, SequenceFailed
 from kvorum.cluster.watch.watcher import Watcher
@@ -109,7 +109,7 @@ async def finish(cluster: Cluster, renaming: Renaming | None = None) -> bool:
             await recover_leave(cluster, _warn)
             await recover(cluster, _warn)
             if renaming is not None and await recover_rename(renaming, _warn):
-                daemon_anew(0.0, cluster.changing)
+                restart_daemon(0.0, cluster.changing)
         except (KvorumError, OSError) as error:
             _logger.error("%s", error)
     unsaid = await _say_until_a_change_begins(cluster, _warn)

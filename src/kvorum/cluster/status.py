@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from kvorum.cluster.quorum import Device, Explanation, Rules, Shape, StoreWord, Voter, explain
+from kvorum.cluster.quorum import Device, Explanation, Rules, Shape, StoreAccess, Voter, explain
 from kvorum.cluster.quorum.explanation import no_quorum
 from kvorum.cluster.watch.counted import link_lines
 from kvorum.core.errors import KvorumError
@@ -173,12 +173,12 @@ def look() -> ClusterView:
         )
 
 
-def explain_view(view: ClusterView, store: StoreWord | None = None) -> Explanation:
+def explain_view(view: ClusterView, store: StoreAccess | None = None) -> Explanation:
     """Explain the quorum as Corosync counts it now. ``store`` is the state of /etc/pve."""
     return explain(view.shape, quorate=view.local.quorate, store=store)
 
 
-def store_word(etc_pve: Path, wait_s: float = STORE_S) -> tuple[StoreWord, bool, dict[str, str], list[str]]:
+def store_word(etc_pve: Path, wait_s: float = STORE_S) -> tuple[StoreAccess, bool, dict[str, str], list[str]]:
     """Returns the store's state, whether HA manages anything, the refused edits, and all nodes' warnings.
 
     The warnings include different versions of Kvorum. A store that hangs only delays this by ``wait_s``.
@@ -189,7 +189,7 @@ def store_word(etc_pve: Path, wait_s: float = STORE_S) -> tuple[StoreWord, bool,
     asking.join(wait_s)
     if not read:
         return (
-            StoreWord(False, "the store does not answer; see 'systemctl status pve-cluster'"),
+            StoreAccess(False, "the store does not answer; see 'systemctl status pve-cluster'"),
             False,
             {},
             [],
@@ -197,13 +197,13 @@ def store_word(etc_pve: Path, wait_s: float = STORE_S) -> tuple[StoreWord, bool,
     members, ha, versions = read[0]
     try:
         cluster = json.loads(members)["cluster"]
-        word = StoreWord(bool(cluster["quorate"]), str(cluster.get("reason", "")))
+        word = StoreAccess(bool(cluster["quorate"]), str(cluster.get("reason", "")))
         warned = [str(one) for one in cluster.get("warnings", [])]
         if difference := versions.difference():
             warned.append(difference)
         return word, ha, dict(cluster.get("refused", {})), warned
     except (ValueError, KeyError, TypeError):
-        return StoreWord(False, "the store has not read the configuration of the cluster yet"), ha, {}, []
+        return StoreAccess(False, "the store has not read the configuration of the cluster yet"), ha, {}, []
 
 
 def _ask_store(etc_pve: Path) -> list[tuple[bytes, bool, NodeVersions]]:

@@ -53,7 +53,7 @@ FEATURES: tuple[Feature, ...] = (
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
+class Advertised:
     """The version and features that a node has published. They are in its record and in the note about it."""
 
     version: str = ""
@@ -68,7 +68,7 @@ class NodeVersion:
 
     node: str
     online: bool
-    told: Told
+    told: Advertised
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,9 +113,9 @@ class NodeVersions:
         return [one for one in self.nodes if feature.name not in (one.told.features or ())]
 
 
-def own(version: str) -> Told:
+def own(version: str) -> Advertised:
     """Returns the version and features of this node."""
-    return Told(version, tuple(feature.name for feature in FEATURES))
+    return Advertised(version, tuple(feature.name for feature in FEATURES))
 
 
 def note_path(node: str) -> str:
@@ -123,22 +123,22 @@ def note_path(node: str) -> str:
     return f"nodes/{node}/version.json"
 
 
-def note(told: Told) -> str:
+def note(told: Advertised) -> str:
     """Returns the text of a note."""
     return json.dumps(asdict(told)) + "\n"
 
 
-def noted(text: str) -> Told:
+def noted(text: str) -> Advertised:
     """Returns the content of a note, without version and features if it can't be read."""
     try:
         fields = json.loads(text)
         features = fields.get("features")
-        return Told(str(fields["version"]), None if features is None else tuple(map(str, features)))
+        return Advertised(str(fields["version"]), None if features is None else tuple(map(str, features)))
     except (ValueError, KeyError, TypeError, AttributeError):
-        return Told()
+        return Advertised()
 
 
-def keeper(told: Mapping[str, Told]) -> str | None:
+def keeper(told: Mapping[str, Advertised]) -> str | None:
     """Returns the online node that writes the notes: the first by name whose version supports them."""
     return min((node for node, one in told.items() if one.features is not None), default=None)
 
@@ -154,7 +154,7 @@ def _have(nodes: Sequence[NodeVersion]) -> str:
     )
 
 
-def _last(told: Told) -> str:
+def _last(told: Advertised) -> str:
     return f"last had {told.version}" if told.version else "has not reported its version"
 
 

@@ -76,12 +76,12 @@ class Cmap(Handle):
         size, kind = ffi.new("size_t *"), ffi.new("int *")
         for _ in range(8):  # the value may grow between the two calls, so limit the attempts
             self._call("cmap_get", key.encode(), ffi.NULL, size, kind)
-            room = size[0]
-            buffer = ffi.new("char[]", max(room, 1))
+            capacity = size[0]
+            buffer = ffi.new("char[]", max(capacity, 1))
             try:
                 self._call("cmap_get", key.encode(), buffer, size, kind)
             except CorosyncError as error:
-                if error.name == "CS_ERR_INVALID_PARAM" and size[0] > room:
+                if error.name == "CS_ERR_INVALID_PARAM" and size[0] > capacity:
                     continue
                 raise
             return _value(Kind(kind[0]), bytes(ffi.buffer(buffer, size[0])))

@@ -39,7 +39,7 @@ class Cause(StrEnum):
     MEMORY = "memory"
 
 
-class Lack(NamedTuple):
+class Shortage(NamedTuple):
     """The reason why there is no room for a resource."""
 
     cause: Cause
@@ -53,7 +53,7 @@ class Outlook:
     node: str
     moves: Mapping[str, str]
     """The new node of each of its resources."""
-    without_room: Mapping[str, Lack]
+    without_room: Mapping[str, Shortage]
     """The resources for which no node has room."""
 
 
@@ -108,19 +108,19 @@ def _outlook(
     return Outlook(node, moves, without_room)
 
 
-def _lack(board: Board, sid: str) -> Lack:
+def _lack(board: Board, sid: str) -> Shortage:
     """Return why there is no room for a resource."""
     if not board.nodes:
-        return Lack(Cause.ALONE, "No other node is online and runs HA.")
+        return Shortage(Cause.ALONE, "No other node is online and runs HA.")
     having = board.with_disks(sid)
     if having is not None and not having & board.nodes.keys():
-        return Lack(Cause.REPLICA, NO_REPLICA)
+        return Shortage(Cause.REPLICA, NO_REPLICA)
     allowed = {node for rank in board.ranks(sid) for node in rank}
     if not allowed:
-        return Lack(Cause.RULES, "Its rules allow no other node that is online.")
+        return Shortage(Cause.RULES, "Its rules allow no other node that is online.")
     free = {node: board.free_memory(node) for node in allowed - board.taboo(sid)}
     if not free:
-        return Lack(Cause.APART, f"A rule keeps it apart from resources on {', '.join(sorted(allowed))}.")
+        return Shortage(Cause.APART, f"A rule keeps it apart from resources on {', '.join(sorted(allowed))}.")
     best = max(free, key=lambda node: (free[node], node))
     most = f"{best} has the most: {free[best] / _GIB:.3g} GiB."
-    return Lack(Cause.MEMORY, f"No other node has enough memory left. {most}")
+    return Shortage(Cause.MEMORY, f"No other node has enough memory left. {most}")

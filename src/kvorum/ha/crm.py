@@ -27,10 +27,10 @@ class Record(NamedTuple):
 
     version: int
     boot: int
-    """The node's latest ``Life.boot`` that the CRM knew. Earlier versions of Kvorum compare it."""
+    """The node's latest ``Incarnation.boot`` that the CRM knew. Earlier versions of Kvorum compare it."""
 
 
-class Home(NamedTuple):
+class Owner(NamedTuple):
     """The node that has a guest's configuration, and the configuration's version."""
 
     node: str
@@ -46,7 +46,7 @@ class Shown:
     status: ManagerStatus = field(default_factory=ManagerStatus)
     status_version: int = 1
     records: Mapping[str, Record] = field(default_factory=dict)
-    homes: Mapping[str, Home] = field(default_factory=dict)
+    homes: Mapping[str, Owner] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from kvorum.ha.ballots import Ballots
-from kvorum.ha.heartbeat import Beat, Life, Report
+from kvorum.ha.heartbeat import Beat, Incarnation, Report
 from kvorum.ha.timing import Timing
 
 
@@ -35,7 +35,7 @@ class Judge:
         if known is None or (beat.life, beat.number) > (known[1].life, known[1].number):
             self._latest[beat.node] = (now, beat)
 
-    def life(self, node: str) -> Life | None:
+    def life(self, node: str) -> Incarnation | None:
         """Return the latest life of a node that any node has heard of."""
         known = self._latest.get(node)
         lives = [known[1].life] if known else []

@@ -14,8 +14,8 @@ from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 
-class Life(NamedTuple):
-    """One run of a node's HA daemon. Echoes of an earlier life don't count."""
+class Incarnation(NamedTuple):
+    """One run of a node's HA daemon. Echoes of an earlier incarnation don't count."""
 
     boot: int
     """Grows with each start of the node."""
@@ -23,7 +23,7 @@ class Life(NamedTuple):
     """Grows with each start of the daemon."""
 
 
-_NOTHING = (Life(0, 0), 0)
+_NOTHING = (Incarnation(0, 0), 0)
 
 
 class Report(NamedTuple):
@@ -48,9 +48,9 @@ class Beat(NamedTuple):
     """One heartbeat."""
 
     node: str
-    life: Life
+    life: Incarnation
     number: int
-    echoes: Mapping[str, tuple[Life, int]]
+    echoes: Mapping[str, tuple[Incarnation, int]]
     reports: Mapping[str, Report]
     ballot: int = 0
     """The version of the newest ballot that the node uses."""
@@ -74,8 +74,8 @@ class Echoes:
         self._usual = usual
         self._certain = dict.fromkeys(others, now + usual)
         """The time at which each node has certainly been reset, if no node raises its echo again."""
-        self.numbers: dict[str, tuple[Life, int]] = {}
-        self._latest: dict[str, tuple[Life, int]] = {}
+        self.numbers: dict[str, tuple[Incarnation, int]] = {}
+        self._latest: dict[str, tuple[Incarnation, int]] = {}
         self._heard = dict.fromkeys(others, now)
         self._idle_since: dict[str, float] = {}
         self._raised = dict.fromkeys(others, now)

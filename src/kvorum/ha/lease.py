@@ -25,7 +25,7 @@ import math
 from collections import deque
 
 from kvorum.ha.ballots import Ballots
-from kvorum.ha.heartbeat import Beat, Life
+from kvorum.ha.heartbeat import Beat, Incarnation
 from kvorum.ha.timing import Timing
 
 _KEPT = 16
@@ -38,7 +38,7 @@ class Lease:
     def __init__(
         self,
         node: str,
-        life: Life,
+        life: Incarnation,
         ballots: Ballots,
         timing: Timing,
         *,

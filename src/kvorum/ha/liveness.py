@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from kvorum.ha.ballots import Ballot, Ballots
 from kvorum.ha.fencing import Judge
-from kvorum.ha.heartbeat import Beat, Echoes, Life
+from kvorum.ha.heartbeat import Beat, Echoes, Incarnation
 from kvorum.ha.lease import Lease
 from kvorum.ha.timing import Timing
 
@@ -46,7 +46,7 @@ class Liveness:
     def __init__(
         self,
         node: str,
-        life: Life,
+        life: Incarnation,
         ballots: Sequence[Ballot],
         timing: Timing,
         records: Mapping[str, int],

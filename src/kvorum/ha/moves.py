@@ -12,7 +12,7 @@ from kvorum.store import Store
 
 
 @dataclass(frozen=True, slots=True)
-class Company:
+class Affected:
     """The other resources that a move affects."""
 
     sid: str
@@ -29,7 +29,7 @@ class Company:
         return f"{self.sid} can't move to {self.target}: a rule keeps it apart from {others}, which is there."
 
 
-def company(sid: str, target: str, rules: Constraints, record: ManagerStatus) -> Company:
+def company(sid: str, target: str, rules: Constraints, record: ManagerStatus) -> Affected:
     """Return the resources that a move to ``target`` affects."""
     statuses = record.resources
     there = [
@@ -38,10 +38,10 @@ def company(sid: str, target: str, rules: Constraints, record: ManagerStatus) ->
         if other in statuses and target in (statuses[other].node, statuses[other].target)
     ]
     along = sorted(set(rules.together.get(sid, ())) & statuses.keys() - {sid})
-    return Company(sid, target, tuple(there), tuple(along))
+    return Affected(sid, target, tuple(there), tuple(along))
 
 
-async def ask_to_move(store: Store, sid: str, move: Move, *, who: str) -> Company:
+async def ask_to_move(store: Store, sid: str, move: Move, *, who: str) -> Affected:
     """Order a move if no resource prevents it. Raises the errors of ``Store.transact``."""
     rules = read(store).constraints(store.membership.nodes)
     found = company(sid, move.target, rules, read_status(store))

@@ -19,7 +19,7 @@ from kvorum.ha.agent import Policy
 from kvorum.ha.model import Request, Resource, State, Status, sid_of, vmid_of
 
 
-class Then(StrEnum):
+class OnShutdown(StrEnum):
     """What happens to a node's HA guests when it shuts down in an orderly way."""
 
     RECOVER = "recover"
@@ -31,10 +31,10 @@ class Then(StrEnum):
 
 
 _THEN = {
-    Policy.CONDITIONAL: (Then.RECOVER, Then.WAIT),
-    Policy.FREEZE: (Then.WAIT, Then.WAIT),
-    Policy.FAILOVER: (Then.RECOVER, Then.RECOVER),
-    Policy.MIGRATE: (Then.MOVE, Then.MOVE),
+    Policy.CONDITIONAL: (OnShutdown.RECOVER, OnShutdown.WAIT),
+    Policy.FREEZE: (OnShutdown.WAIT, OnShutdown.WAIT),
+    Policy.FAILOVER: (OnShutdown.RECOVER, OnShutdown.RECOVER),
+    Policy.MIGRATE: (OnShutdown.MOVE, OnShutdown.MOVE),
 }
 """For a shutdown and for a reboot."""
 
@@ -52,7 +52,7 @@ _STAYS_OFF = {
 _KEPT_OFF = frozenset({Request.STOPPED, Request.DISABLED})
 
 
-class Fate(NamedTuple):
+class Consequence(NamedTuple):
     """What happens to one guest if its node fails."""
 
     vmid: int
@@ -82,9 +82,9 @@ class Loss:
     node: str
     quorate: bool
     """Whether the other nodes have a majority of the votes."""
-    guests: tuple[Fate, ...]
-    shutdown: Then
-    reboot: Then
+    guests: tuple[Consequence, ...]
+    shutdown: OnShutdown
+    reboot: OnShutdown
 
 
 def node_loss(
@@ -97,22 +97,26 @@ def node_loss(
     own |= {sid for sid, each in resources.items() if each.node == node and each.request is Request.STARTED}
     guests = tuple(_fate(sid, node, outlook, now, quorate) for sid in sorted(own, key=vmid_of))
     shutdown, reboot = _THEN[now.policy]
-    if not quorate and shutdown is Then.RECOVER:
-        shutdown = Then.WAIT
-    if not quorate and reboot is Then.RECOVER:
-        reboot = Then.WAIT
+    if not quorate and shutdown is OnShutdown.RECOVER:
+        shutdown = OnShutdown.WAIT
+    if not quorate and reboot is OnShutdown.RECOVER:
+        reboot = OnShutdown.WAIT
     return Loss(node, quorate, guests, shutdown, reboot)
 
 
-def _fate(sid: str, node: str, outlook: Outlook | None, now: Situation, quorate: bool) -> Fate:
+def _fate(sid: str, node: str, outlook: Outlook | None, now: Situation, quorate: bool) -> Consequence:
     vmid, cause = vmid_of(sid), _why_off(sid, now, quorate)
     if cause:
-        return Fate(vmid, "", cause, _STAYS_OFF[cause].format(node=node))
+        return Consequence(vmid, "", cause, _STAYS_OFF[cause].format(node=node))
     target = outlook.moves.get(sid, "") if outlook is not None else ""
     lack = outlook.without_room.get(sid) if outlook is not None else None
     if lack is not None:
-        return Fate(vmid, target, lack.cause, lack.sentence)
-    return Fate(vmid, target) if target else Fate(vmid, "", "frozen", _STAYS_OFF["frozen"].format(node=node))
+        return Consequence(vmid, target, lack.cause, lack.sentence)
+    return (
+        Consequence(vmid, target)
+        if target
+        else Consequence(vmid, "", "frozen", _STAYS_OFF["frozen"].format(node=node))
+    )
 
 
 def _why_off(sid: str, now: Situation, quorate: bool) -> str:

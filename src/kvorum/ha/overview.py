@@ -11,7 +11,7 @@ import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from kvorum.ha.admission import Lack
+from kvorum.ha.admission import Shortage
 from kvorum.ha.model import Disarm, ManagerStatus, Mode, Request, Resource, State, Status
 from kvorum.ha.reports import CrmReport, LrmReport
 from kvorum.replication.failover import Failover
@@ -44,7 +44,7 @@ class Facts:
     scheduler: str = "basic"
     """The criterion by which nodes are compared (``crs: ha=…`` in datacenter.cfg)."""
     online: frozenset[str] = frozenset()
-    lacks: Mapping[str, Lack] = field(default_factory=dict)
+    lacks: Mapping[str, Shortage] = field(default_factory=dict)
     """Why there would be no room for a resource if its node failed, for resources without room."""
     failovers: Mapping[str, Failover] = field(default_factory=dict)
     """The resources that continued from a replica and have no complete new one yet."""

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 
 from kvorum.guests.status.statistics import read_records
 from kvorum.ha import changes, reports
-from kvorum.ha.admission import Cause, Lack, Outlook, outlooks
+from kvorum.ha.admission import Cause, Outlook, Shortage, outlooks
 from kvorum.ha.changes import read_status
 from kvorum.ha.daemons.facts import GuestFacts
 from kvorum.ha.daemons.replicas import Coverage
@@ -52,7 +52,7 @@ class Prospects:
             self._kept = seen, outlooks(read_status(self._store), facts)
         return self._kept[1]
 
-    def lacks(self) -> dict[str, Lack]:
+    def lacks(self) -> dict[str, Shortage]:
         """Return why there would be no room for a resource if its node failed.
 
         Empty if HA runs on no node. Resources with room are not included.
@@ -60,7 +60,7 @@ class Prospects:
         if not reports.lrm_reports(self._store):
             return {}
         return {
-            sid: Lack(lack.cause, f"If {each.node} fails, {sid} {_THEN[lack.cause]}. {lack.sentence}")
+            sid: Shortage(lack.cause, f"If {each.node} fails, {sid} {_THEN[lack.cause]}. {lack.sentence}")
             for each in self.outlooks()
             for sid, lack in each.without_room.items()
         }

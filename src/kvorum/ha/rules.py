@@ -209,9 +209,9 @@ def _nodes_of_partners(
                 conflict(each, f"Resources that run together have different node rules ({names}).")
     for rule in apart:
         strict = [rule_of[sid] for sid in rule.resources if sid in rule_of and rule_of[sid].strict]
-        room = {node for each in strict for node in each.nodes}
-        if len(strict) > len(room):
-            reason = f"{len(strict)} resources that are kept apart may only run on {_names(sorted(room))}."
+        allowed = {node for each in strict for node in each.nodes}
+        if len(strict) > len(allowed):
+            reason = f"{len(strict)} resources that are kept apart may only run on {_names(sorted(allowed))}."
             conflict(rule, reason)
             for each in strict:
                 conflict(each, reason)

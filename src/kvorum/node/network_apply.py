@@ -23,7 +23,7 @@ from kvorum.core.errors import Conflict, KvorumError
 from kvorum.interface import TaskLog
 from kvorum.node.host_files import HostFiles
 from kvorum.node.interfaces import Interfaces
-from kvorum.node.network_rollback import CONFIRM_S, Sight, Trial, Verdict
+from kvorum.node.network_rollback import CONFIRM_S, Reachability, Trial, Verdict
 
 DEADLINE_S = 120.0
 LOOK_EACH_S = 1.0
@@ -44,7 +44,7 @@ _log = logging.getLogger(__name__)
 class NetworkChange:
     """Makes all changes of this node's network. ``look`` returns who is reachable."""
 
-    def __init__(self, files: HostFiles, look: Callable[[], Awaitable[Sight]]) -> None:
+    def __init__(self, files: HostFiles, look: Callable[[], Awaitable[Reachability]]) -> None:
         self._files = files
         self._look = look
         self._busy = asyncio.Lock()
@@ -110,11 +110,11 @@ class NetworkChange:
         begun, told = time.monotonic(), ""
         try:
             while trial.verdict is Verdict.WAIT:
-                sight = await self._look()
+                reachability = await self._look()
                 if heard.is_set():
                     trial = trial.hear()
                 after_s = time.monotonic() - begun
-                trial = trial.look(sight, after_s)
+                trial = trial.look(reachability, after_s)
                 if trial.verdict is Verdict.WAIT:
                     log.progress(
                         min(after_s / trial.confirm_s, 1.0),

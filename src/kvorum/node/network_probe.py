@@ -10,7 +10,7 @@ import struct
 from collections.abc import Iterable
 
 from kvorum.node.network import Link, read
-from kvorum.node.network_rollback import Sight
+from kvorum.node.network_rollback import Reachability
 from kvorum.store import Store
 
 PORT = 8006
@@ -19,7 +19,7 @@ _ECHO = {4: (8, 0), 6: (128, 129)}
 """The types of ICMP's echo request and reply (RFC 792, RFC 4443)."""
 
 
-async def look(store: Store, port: int = PORT) -> Sight:
+async def look(store: Store, port: int = PORT) -> Reachability:
     """Returns what is reachable now. This takes little more than ``ANSWER_S`` seconds."""
     membership = store.membership
     others = {member.name: member.address for member in membership.members if member.name != store.node}
@@ -31,7 +31,7 @@ async def look(store: Store, port: int = PORT) -> Sight:
     answers = await asyncio.gather(
         *(_connects(address, port) for address in others.values()), *(_pings(each) for each in gateways)
     )
-    return Sight(
+    return Reachability(
         nodes=frozenset(name for name, answered in zip(others, answers, strict=False) if answered),
         quorate=membership.cluster is not None and membership.quorate,
         gateway=any(answers[len(others) :]),

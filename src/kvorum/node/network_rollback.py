@@ -18,7 +18,7 @@ node after three seconds, so this is enough to notice a broken link."""
 
 
 @dataclass(frozen=True, slots=True)
-class Sight:
+class Reachability:
     """What is reachable from this node at one moment."""
 
     nodes: frozenset[str] = frozenset()
@@ -43,7 +43,7 @@ class Trial:
     ``look`` takes an observation and returns the next state of the test.
     """
 
-    before: Sight
+    before: Reachability
     remote: bool
     """Whether the change was requested over the network."""
     confirm_s: float = CONFIRM_S
@@ -59,7 +59,7 @@ class Trial:
         """Note that the caller has been heard from."""
         return replace(self, heard=True)
 
-    def look(self, now: Sight, after_s: float) -> Trial:
+    def look(self, now: Reachability, after_s: float) -> Trial:
         """Evaluate an observation, ``after_s`` seconds after the configuration was applied."""
         lacking = self._lacking(now)
         since = None if lacking else after_s if self.answered_since_s is None else self.answered_since_s
@@ -74,7 +74,7 @@ class Trial:
             )
         return replace(self, answered_since_s=since, verdict=verdict, why=why)
 
-    def _lacking(self, now: Sight) -> list[str]:
+    def _lacking(self, now: Reachability) -> list[str]:
         """Returns what answered before and does not answer now."""
         lacking = []
         if gone := sorted(self.before.nodes - now.nodes):

@@ -31,7 +31,7 @@ from kvorum.storage.config import FILE as STORAGE_CONFIG
 from kvorum.storage.statistics import KEY as STORAGES
 from kvorum.store import File, Membership, Store
 
-Told = Mapping[str, bytes]
+Published = Mapping[str, bytes]
 """The values that nodes have published under one key."""
 
 _encoder = msgspec.json.Encoder()
@@ -44,7 +44,7 @@ class ResourceRows:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._guests: Memo[tuple[Told, Told, Mapping[str, str], _Notes], dict[int, bytes]] = Memo(
+        self._guests: Memo[tuple[Published, Published, Mapping[str, str], _Notes], dict[int, bytes]] = Memo(
             self._make_guests
         )
         self._owners = Memo(owners)
@@ -88,7 +88,9 @@ class ResourceRows:
         yield from ((f"qemu/{vmid}", row) for vmid, row in self.guests().items())
         yield from ((f"storage/{node}/{name}", row) for (node, name), row in self.storages().items())
 
-    def _make_guests(self, inputs: tuple[Told, Told, Mapping[str, str], _Notes]) -> dict[int, bytes]:
+    def _make_guests(
+        self, inputs: tuple[Published, Published, Mapping[str, str], _Notes]
+    ) -> dict[int, bytes]:
         told, strays, paths, notes = inputs
         for gone in self._spoken.keys() - told.keys():
             del self._spoken[gone]
@@ -149,7 +151,7 @@ def _decoded(data: bytes) -> list[GuestRecord]:
         return []
 
 
-def _make_nodes(inputs: tuple[Membership, Told]) -> dict[str, tuple[bytes, bytes]]:
+def _make_nodes(inputs: tuple[Membership, Published]) -> dict[str, tuple[bytes, bytes]]:
     membership, told = inputs
     decoded = {name: one for name, data in told.items() if (one := record.decode(data)) is not None}
     rows = resources.node_rows(Snapshot(membership, decoded, {}, {}))
@@ -158,7 +160,7 @@ def _make_nodes(inputs: tuple[Membership, Told]) -> dict[str, tuple[bytes, bytes
     }
 
 
-def _make_storages(inputs: tuple[Membership, Told, File | None]) -> dict[tuple[str, str], bytes]:
+def _make_storages(inputs: tuple[Membership, Published, File | None]) -> dict[tuple[str, str], bytes]:
     membership, told, file = inputs
     records: dict[str, list[StorageRecord]] = {}
     for node, data in told.items():

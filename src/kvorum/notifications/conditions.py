@@ -30,7 +30,7 @@ FILE = "notification-state.json"
 INTERVAL_S = 30.0
 """Seconds between two checks of conditions that don't depend on a file."""
 
-Told = Mapping[str, tuple[str, ...]]
+Reported = Mapping[str, tuple[str, ...]]
 """The name of each condition, with the objects that were reported."""
 Look = Callable[[Collection[str], float], Awaitable[Collection[str]]]
 """Returns the objects that a condition applies to. Gets the reported ones, and the time in Unix seconds."""
@@ -108,7 +108,7 @@ def speaks(membership: Membership, node: str) -> bool:
     return membership.quorate and is_lowest(membership, node)
 
 
-def _read(data: bytes) -> Told:
+def _read(data: bytes) -> Reported:
     try:
         return msgspec.json.decode(data, type=dict[str, tuple[str, ...]])
     except msgspec.MsgspecError:

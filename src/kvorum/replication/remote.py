@@ -11,7 +11,7 @@ from pathlib import Path
 from kvorum.guests.migration import secret
 from kvorum.guests.point_in_time import storage_daemon
 from kvorum.guests.qemu.host_resources import PlainHostResources
-from kvorum.replication.serving import Door
+from kvorum.replication.serving import Endpoint
 
 OPEN_S = 20.0
 """How long a connection stays open after a run. A run that follows starts no process."""
@@ -19,7 +19,7 @@ OPEN_S = 20.0
 
 @contextlib.asynccontextmanager
 async def reaching(
-    door: Door, folder: Path, job: str, keys: Iterable[str], *, read_only: bool = False
+    endpoint: Endpoint, folder: Path, job: str, keys: Iterable[str], *, read_only: bool = False
 ) -> AsyncIterator[Path]:
     """Serve the other node's disks ``keys`` on a Unix socket while the context is open. Yields its path.
 
@@ -29,13 +29,13 @@ async def reaching(
     path, secrets = folder / f"{job}.out", folder / f"{job}.out.tls"
     async with contextlib.AsyncExitStack() as stack:
         objects, credentials = [], {}
-        if door.key:
-            await asyncio.to_thread(secret.write, secrets, PlainHostResources(), 0, door.key)
+        if endpoint.key:
+            await asyncio.to_thread(secret.write, secrets, PlainHostResources(), 0, endpoint.key)
             stack.callback(secret.remove, secrets)
             objects = [secret.option(secrets, "client")]
             credentials = {"tls-creds": "tls"}
         server = stack.enter_context(storage_daemon.listening(path))
-        address = {"type": "inet", "host": door.address, "port": str(door.port)}
+        address = {"type": "inet", "host": endpoint.address, "port": str(endpoint.port)}
         nodes = {
             key: {"driver": "nbd", "server": address, "export": key, "read-only": read_only, **credentials}
             for key in keys
@@ -46,7 +46,7 @@ async def reaching(
 
 @dataclass(slots=True, eq=False)
 class _Connection:
-    door: Door
+    endpoint: Endpoint
     path: Path
     behind: contextlib.AsyncExitStack
     ending: asyncio.Task[None] | None = None
@@ -62,20 +62,20 @@ class Connections:
         self._locks: dict[str, asyncio.Lock] = {}
         """Held while a job's connection is opened or closed, since all have the same files."""
 
-    def has(self, door: Door, job: str) -> bool:
+    def has(self, endpoint: Endpoint, job: str) -> bool:
         """Return whether the connection of the last run is still open, as far as this node knows."""
-        return job in self._open and self._open[job].door == door
+        return job in self._open and self._open[job].endpoint == endpoint
 
     @contextlib.asynccontextmanager
-    async def to(self, door: Door, job: str) -> AsyncIterator[Path]:
+    async def to(self, endpoint: Endpoint, job: str) -> AsyncIterator[Path]:
         """Serve the target's disks as ``reaching`` does. A connection of the last run is used again."""
         async with self._lock(job):
             connection = self._stop_ending(job)
-            if connection is None or connection.door != door:
+            if connection is None or connection.endpoint != endpoint:
                 await self._close(job)
                 behind = contextlib.AsyncExitStack()
-                path = await behind.enter_async_context(reaching(door, self._folder, job, door.disks))
-                connection = self._open[job] = _Connection(door, path, behind)
+                path = await behind.enter_async_context(reaching(endpoint, self._folder, job, endpoint.disks))
+                connection = self._open[job] = _Connection(endpoint, path, behind)
         try:
             yield connection.path
         except BaseException as error:

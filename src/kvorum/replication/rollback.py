@@ -24,7 +24,7 @@ from kvorum.replication.copying import Pace, copy
 from kvorum.replication.jobs import Job
 from kvorum.replication.remote import reaching
 from kvorum.replication.replicas import ReplicationError
-from kvorum.replication.serving import Door
+from kvorum.replication.serving import Endpoint
 from kvorum.replication.source import MIB, Sender, replicated, size_of
 from kvorum.storage import Source, Storages
 
@@ -95,11 +95,11 @@ class Rollback:
     @contextlib.asynccontextmanager
     async def _shown(self, job: Job, id: str) -> AsyncIterator[Mapping[str, PointDisk]]:
         """Yield the disks of a restore point, which are read from the target."""
-        door = msgspec.convert(await self._sender.call(job, "show", point=id), Door, strict=False)
+        endpoint = msgspec.convert(await self._sender.call(job, "show", point=id), Endpoint, strict=False)
         name = f"{job.id}-back"  # the connection of the last run may still be open under the job's id
         try:
-            async with reaching(door, self._sender.folder, name, door.disks, read_only=True) as path:
-                yield {key: PointDisk(key, path) for key in door.disks}
+            async with reaching(endpoint, self._sender.folder, name, endpoint.disks, read_only=True) as path:
+                yield {key: PointDisk(key, path) for key in endpoint.disks}
         finally:
             with contextlib.suppress(KvorumError):
                 await self._sender.call(job, "end")

@@ -27,7 +27,7 @@ Nodes = Mapping[str, Mapping[str, object]]
 """The served disks: a block node for each disk's key."""
 
 
-class Door(msgspec.Struct, frozen=True, kw_only=True):
+class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
     """The address at which the volumes are served, each under its disk's key."""
 
     address: str
@@ -42,9 +42,9 @@ class Door(msgspec.Struct, frozen=True, kw_only=True):
 class Served(OpenVolumes):
     """The volumes that a qemu-storage-daemon has open for a source, and whose snapshots QEMU makes."""
 
-    def __init__(self, job: str, door: Door, control: Path) -> None:
-        self.keys = frozenset(door.synced)
-        self.door = door
+    def __init__(self, job: str, endpoint: Endpoint, control: Path) -> None:
+        self.keys = frozenset(endpoint.synced)
+        self.endpoint = endpoint
         self._job = job
         self._control = control
         self._monitor: Monitor | None = None
@@ -100,7 +100,7 @@ async def serve(
     tls: Path | None,
     control: Path | None = None,
     synced: Collection[str] = (),
-) -> Door:
+) -> Endpoint:
     """Serve disks to another node until the stack is closed.
 
     ``tls`` is a directory for the key, or ``None`` for a connection without TLS.
@@ -111,15 +111,15 @@ async def serve(
         server.setsockopt(socket.SOL_SOCKET, _RCVBUFFORCE, RECEIVE_BYTES)
     server.bind((address, 0))
     server.listen(4)
-    door = Door(
+    endpoint = Endpoint(
         address=address, port=int(server.getsockname()[1]), key=secret.new_key() if tls else "",
         disks=tuple(nodes), synced=tuple(synced),
     )  # fmt: skip
     objects, credentials = [], ""
     if tls is not None:
-        await asyncio.to_thread(secret.write, tls, PlainHostResources(), 0, door.key)
+        await asyncio.to_thread(secret.write, tls, PlainHostResources(), 0, endpoint.key)
         stack.callback(secret.remove, tls)
         objects, credentials = [secret.option(tls, "server")], "tls"
     serving = storage_daemon.serving(server, nodes, objects=objects, credentials=credentials, control=control)
     await stack.enter_async_context(serving)
-    return door
+    return endpoint

@@ -28,7 +28,7 @@ from kvorum.replication.jobs import Job
 from kvorum.replication.remote import Connections
 from kvorum.replication.replica import Send, how
 from kvorum.replication.replicas import Disk, ReplicationError
-from kvorum.replication.serving import Door
+from kvorum.replication.serving import Endpoint
 from kvorum.replication.target import BLOCK_BYTES, DIGEST_BYTES, Ready, Request, digests
 from kvorum.storage import Storages
 
@@ -149,13 +149,13 @@ class Sender:
         """Send these ranges, and have the target write them to disk. Returns the number of bytes."""
         if not any(extents.values()):
             return 0
-        door = msgspec.convert(await self.call(job, "open"), Door, strict=False)
+        endpoint = msgspec.convert(await self.call(job, "open"), Endpoint, strict=False)
 
         async def send() -> int:
-            async with self._connections.to(door, job.id) as path:
-                return await copy(point.disks, path, extents, Pace(job.rate_bytes_s), synced=door.synced)
+            async with self._connections.to(endpoint, job.id) as path:
+                return await copy(point.disks, path, extents, Pace(job.rate_bytes_s), synced=endpoint.synced)
 
-        used_before, begun = self._connections.has(door, job.id), time.monotonic()
+        used_before, begun = self._connections.has(endpoint, job.id), time.monotonic()
         try:
             return await send()
         except GuestError:

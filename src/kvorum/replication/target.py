@@ -22,7 +22,7 @@ from kvorum.guests.point_in_time import NbdClient, storage_daemon
 from kvorum.replication.jobs import jobs
 from kvorum.replication.replica import Point, Replica
 from kvorum.replication.replicas import Disk, Replicas, ReplicationError
-from kvorum.replication.serving import Door, Served, serve, serve_here
+from kvorum.replication.serving import Endpoint, Served, serve, serve_here
 from kvorum.storage import Source, Storages
 from kvorum.store import Store
 
@@ -120,20 +120,20 @@ class Receiver:
 
         return base64.b64encode(await asyncio.to_thread(read)).decode()
 
-    async def open(self, job: str) -> Door:
+    async def open(self, job: str) -> Endpoint:
         """Serve the volumes to the source. Raises ``KvorumError``.
 
         They stay open for ``OPEN_S`` after the run, because another one may follow soon.
         """
         async with self.alone(job, while_served=True):
             self._opened.add(job)
-            return (await self._open(job)).door
+            return (await self._open(job)).endpoint
 
     async def _open(self, job: str) -> Served:
         sources, address, tls = await self._sources(job), self._address(), self._tls(job)
         served = self._served.get(job)
         if served is not None:
-            same = (served.door.address, bool(served.door.key)) == (address, tls is not None)
+            same = (served.endpoint.address, bool(served.endpoint.key)) == (address, tls is not None)
             if same and await served.answers():
                 return served
             await self._end(job)
@@ -141,11 +141,11 @@ class Receiver:
         nodes = {key: storage_daemon.node(source, read_only=False) for key, source in sources.items()}
         by_qemu = [key for key, source in sources.items() if source.format == "qcow2"]
         control = self._run / f"{job}.qmp"
-        door = await serve(stack, address, nodes, tls=tls, control=control, synced=by_qemu)
-        self._served[job] = served = Served(job, door, control)
+        endpoint = await serve(stack, address, nodes, tls=tls, control=control, synced=by_qemu)
+        self._served[job] = served = Served(job, endpoint, control)
         return served
 
-    async def show(self, job: str, point: str) -> Door:
+    async def show(self, job: str, point: str) -> Endpoint:
         """Serve a restore point for reading until ``end`` or the next run. Raises ``KvorumError``.
 
         The guest must be off. Its writes since the newest restore point are then not recorded, so the next

@@ -49,7 +49,7 @@ class LivenessProbe:
             async with asyncio.timeout(None) as wait:
                 watched.waiting.add(wait)
                 if watched.probing is None:
-                    watched.probing = asyncio.create_task(self._watch(node, watched), name=f"knock at {node}")
+                    watched.probing = asyncio.create_task(self._watch(node, watched), name=f"probe of {node}")
                 try:
                     yield
                 finally:

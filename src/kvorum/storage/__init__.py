@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from kvorum.core.first_use import first_use
 
 if TYPE_CHECKING:
-    from kvorum.storage.bandwidth import Touched, rate_kib_s
+    from kvorum.storage.bandwidth import UsedStorage, rate_kib_s
     from kvorum.storage.config import StorageConfig
     from kvorum.storage.direct_io import guests_take_direct_io
     from kvorum.storage.entry import StorageEntry
@@ -60,7 +60,7 @@ __all__ = [
     "StorageState",
     "StorageStatus",
     "Storages",
-    "Touched",
+    "UsedStorage",
     "Verification",
     "Volume",
     "check_importable",
@@ -80,7 +80,7 @@ __all__ = [
 __getattr__ = first_use(
     __name__,
     {
-        "bandwidth": "Touched rate_kib_s",
+        "bandwidth": "UsedStorage rate_kib_s",
         "config": "StorageConfig",
         "direct_io": "guests_take_direct_io",
         "entry": "StorageEntry",

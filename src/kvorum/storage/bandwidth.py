@@ -21,7 +21,7 @@ _NUMBER = re.compile(r"\d+(\.\d+)?")
 
 
 @dataclass(frozen=True, slots=True)
-class Touched:
+class UsedStorage:
     """A storage that a copy reads or writes."""
 
     bwlimit: str
@@ -39,7 +39,7 @@ def check(text: str) -> None:
             raise ValueError(f"{key}={value} is not a number of KiB/s of 0 or more")
 
 
-def rate_kib_s(operation: str, asked: int | None, cluster: str, touched: Iterable[Touched]) -> int:
+def rate_kib_s(operation: str, asked: int | None, cluster: str, touched: Iterable[UsedStorage]) -> int:
     """Returns the limit of a copy that uses these storages.
 
     ``asked`` is the limit that the user requested.

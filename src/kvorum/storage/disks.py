@@ -86,10 +86,10 @@ class DiskStorage(StorageKind):
         chosen = self.check_new(format)
         info = await inspection.check_importable(source, raw=format == "raw")
         await self.activate()
-        room = await asyncio.to_thread(self.status_blocking)
-        if info.actual_size > room.avail:
+        space = await asyncio.to_thread(self.status_blocking)
+        if info.actual_size > space.avail:
             raise NoSpace(
-                f"storage '{self.id}' has {room.avail} bytes free; '{source}' needs {info.actual_size}"
+                f"storage '{self.id}' has {space.avail} bytes free; '{source}' needs {info.actual_size}"
             )
         volume = await self._reserve(vmid, chosen, info.virtual_size, None, reserving)
         try:

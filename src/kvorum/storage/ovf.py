@@ -176,13 +176,13 @@ def _by_address(
 
 def _numbered(found: list[tuple[str, str, int]]) -> tuple[ApplianceDisk, ...]:
     """Returns each disk with the next number on its bus. Disks that don't fit there become SCSI disks."""
-    room = {"ide": 4, "sata": 6, "scsi": 31}
-    used = dict.fromkeys(room, 0)
+    bus_size = {"ide": 4, "sata": 6, "scsi": 31}
+    used = dict.fromkeys(bus_size, 0)
     disks = []
     for wanted, file, capacity in found:
-        bus = wanted if used[wanted] < room[wanted] else "scsi"
-        if used[bus] >= room[bus]:
-            raise NotAnAppliance(f"the OVF descriptor has more than {room['scsi']} SCSI disks")
+        bus = wanted if used[wanted] < bus_size[wanted] else "scsi"
+        if used[bus] >= bus_size[bus]:
+            raise NotAnAppliance(f"the OVF descriptor has more than {bus_size['scsi']} SCSI disks")
         disks.append(ApplianceDisk(f"{bus}{used[bus]}", file, capacity))
         used[bus] += 1
     return tuple(disks)

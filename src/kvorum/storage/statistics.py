@@ -57,13 +57,13 @@ def read_records(store: Store, only: str = "") -> Mapping[str, list[StorageRecor
 
 
 def _record(state: StorageState) -> StorageRecord:
-    entry, room = state.entry, state.status
+    entry, space = state.entry, state.status
     return StorageRecord(
         storage=entry.id,
         plugintype=entry.type,
         content=",".join(entry.content),
         shared=entry.shared,
-        available=room is not None and not state.error,
-        disk=room.used if room else 0,
-        maxdisk=room.total if room else 0,
+        available=space is not None and not state.error,
+        disk=space.used if space else 0,
+        maxdisk=space.total if space else 0,
     )

@@ -42,7 +42,7 @@ class Locks:
         self._driver = driver
         self._loop = asyncio.get_running_loop()
         self._held = {
-            f"{_PARENT}/{name}": self._anew()
+            f"{_PARENT}/{name}": self._new_hold()
             for name in driver.tree.names(_PARENT)
             if driver.tree.is_directory(f"{_PARENT}/{name}")
         }
@@ -60,7 +60,7 @@ class Locks:
             raise Conflict(f"'{path}' is held by {held.holder}, and only that node can renew it")
         self._driver.publish(_KEY + path, b"", LOCK_SECONDS)
 
-    def _anew(self, holder: str = "") -> _Held:
+    def _new_hold(self, holder: str = "") -> _Held:
         return _Held(self._loop.time() + LOCK_SECONDS, holder)
 
     def _heard(self, heard: Heard) -> None:
@@ -80,6 +80,6 @@ class Locks:
         holder = node if all(change.directory for change in changes) else ""
         for change in changes:
             if change.directory:
-                self._held[change.path] = self._anew(holder)
+                self._held[change.path] = self._new_hold(holder)
             else:
                 self._held.pop(change.path, None)

@@ -8,9 +8,9 @@ import kvorum
 from kvorum.core.errors import Conflict
 from kvorum.core.features import (
     RECORD,
+    Advertised,
     NodeVersion,
     NodeVersions,
-    Told,
     keeper,
     note,
     note_path,
@@ -55,7 +55,7 @@ async def keep_notes(store: Store) -> None:
             return  # another node was first; the rest is written next time
 
 
-def _published(store: Store) -> dict[str, Told]:
+def _published(store: Store) -> dict[str, Advertised]:
     """Returns what the online nodes have published. For this node, the running code is authoritative."""
     records = store.published(RECORD)
     told = {
@@ -66,13 +66,13 @@ def _published(store: Store) -> dict[str, Told]:
     return told | {store.node: own(kvorum.__version__)}
 
 
-def _told_in(record: bytes) -> Told | None:
+def _told_in(record: bytes) -> Advertised | None:
     try:
-        return msgspec.msgpack.decode(record, type=Told)
+        return msgspec.msgpack.decode(record, type=Advertised)
     except msgspec.MsgspecError:
         return None
 
 
-def _noted(store: Store, node: str) -> Told:
+def _noted(store: Store, node: str) -> Advertised:
     file = store.read(note_path(node))
-    return noted(file.text) if file else Told()
+    return noted(file.text) if file else Advertised()

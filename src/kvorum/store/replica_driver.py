@@ -38,22 +38,22 @@ from kvorum.store.protocol import (
     LeaseTaken,
     Leave,
     Left,
-    Meet,
     Moved,
     Multicast,
     Note,
     Outcome,
     Persist,
     Published,
+    PublishLocal,
     Rejoin,
     Replica,
     Request,
     RequestOverdue,
     SendDatagram,
+    SetPeers,
     StartTimer,
     Status,
     StatusChanged,
-    Tell,
     TimerExpired,
     Wire,
     Withdraw,
@@ -241,7 +241,7 @@ class ReplicaDriver:
         """Publish a value to all nodes. Raises ``KvorumError`` if it is larger than 32 KiB."""
         if len(value) > VALUE_BYTES:
             raise KvorumError(f"'{key}' has {len(value)} bytes; at most {VALUE_BYTES} can be published")
-        self.feed(Tell(key, value, ttl))
+        self.feed(PublishLocal(key, value, ttl))
 
     def feed(self, event: Event) -> None:
         """Pass an event to the replica. If it has not got the time for a while, pass that first."""
@@ -284,7 +284,7 @@ class ReplicaDriver:
                     self._group.multicast(effect.frames)
                 case StartTimer(number, seconds):
                     self._loop.call_later(seconds, self.feed, TimerExpired(number))
-                case Meet() | Leave() | Withdraw() | Rejoin():
+                case SetPeers() | Leave() | Withdraw() | Rejoin():
                     self._turn_to_group(effect)
                 case Note(text):
                     log.warning("%s", text)
@@ -304,9 +304,9 @@ class ReplicaDriver:
                 case LeaseTaken():
                     self._tell(effect)
 
-    def _turn_to_group(self, effect: Meet | Leave | Withdraw | Rejoin) -> None:
+    def _turn_to_group(self, effect: SetPeers | Leave | Withdraw | Rejoin) -> None:
         match effect:
-            case Meet(reach):
+            case SetPeers(reach):
                 self._group.meet(reach)
             case Leave(reason):
                 log.error("%s", reason)
@@ -341,7 +341,7 @@ class ReplicaDriver:
         """Publish this node's values again for new members, which do not have them."""
         for (node, key), (value, ttl) in self.values.current().items():
             if node == self.node:
-                self.feed(Tell(key, value, ttl))
+                self.feed(PublishLocal(key, value, ttl))
 
     def _synced(self, serial: int) -> None:
         if self._show is None:

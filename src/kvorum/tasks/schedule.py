@@ -21,7 +21,7 @@ CLOCK_SET_BACK_S = 300.0
 OFF = frozenset({"0", "no", "off", "false"})
 
 
-class Looked(msgspec.Struct, frozen=True):
+class JobState(msgspec.Struct, frozen=True):
     """The recorded state of a job."""
 
     until: float
@@ -34,12 +34,12 @@ class Looked(msgspec.Struct, frozen=True):
 
 def due(
     jobs: Mapping[str, Section],
-    looked: Mapping[str, Looked],
+    looked: Mapping[str, JobState],
     node: str,
     now: float,
     *,
     repeat_missed: bool = False,
-) -> tuple[list[str], dict[str, Looked], float | None]:
+) -> tuple[list[str], dict[str, JobState], float | None]:
     """Returns the ids of the jobs to run now, the state to record, and when the next job is due.
 
     The state equals ``looked`` if nothing has changed.
@@ -53,16 +53,16 @@ def due(
             event = CalendarEvent.parse(schedule)
         except ValueError:
             continue  # the list of jobs reports this error
-        last = looked.get(id, Looked(now, schedule))
+        last = looked.get(id, JobState(now, schedule))
         # A clock that was set back must not keep a job from running.
         if last.schedule != schedule or last.until > now + CLOCK_SET_BACK_S:
-            last = Looked(now, schedule, last.ran)
+            last = JobState(now, schedule, last.ran)
         at = next_run(event, last.until)
         if at is not None and at <= now:
             repeats = repeat_missed or job.options.get("repeat-missed", "0") not in OFF
             starts = repeats or now - at <= MISSED_S
             run += [id] if starts else []
-            last = Looked(now, schedule, now if starts else last.ran)
+            last = JobState(now, schedule, now if starts else last.ran)
             at = next_run(event, now)
         remembered[id] = last
         following += [at] if at is not None else []

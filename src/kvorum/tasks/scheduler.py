@@ -20,7 +20,7 @@ from kvorum.core import durable, sections
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.sections import Section, SectionFile
 from kvorum.store import Expect, File, Store, Write, expect_digest
-from kvorum.tasks.schedule import Looked, due
+from kvorum.tasks.schedule import JobState, due
 
 log = logging.getLogger(__name__)
 
@@ -56,11 +56,11 @@ class Memory(ABC):
     """Stores when each job was last due."""
 
     @abstractmethod
-    async def read(self) -> dict[str, Looked]:
+    async def read(self) -> dict[str, JobState]:
         """Returns the stored state."""
 
     @abstractmethod
-    async def write(self, looked: Mapping[str, Looked]) -> bool:
+    async def write(self, looked: Mapping[str, JobState]) -> bool:
         """Replace the state that ``read`` returned. Returns ``False`` if another node has changed it.
 
         Raises ``KvorumError`` if no job may be started now.
@@ -73,17 +73,17 @@ class LocalMemory(Memory):
     def __init__(self, path: Path) -> None:
         self._path = path
 
-    async def read(self) -> dict[str, Looked]:
+    async def read(self) -> dict[str, JobState]:
         return await asyncio.to_thread(self._read)
 
-    async def write(self, looked: Mapping[str, Looked]) -> bool:
+    async def write(self, looked: Mapping[str, JobState]) -> bool:
         try:
             await asyncio.to_thread(durable.write, self._path, msgspec.json.encode(looked))
         except OSError as error:
             log.error("jobs: can't write '%s': %s", self._path, error.strerror)
         return True
 
-    def _read(self) -> dict[str, Looked]:
+    def _read(self) -> dict[str, JobState]:
         try:
             return _decoded(self._path.read_bytes())
         except FileNotFoundError:
@@ -100,11 +100,11 @@ class SharedMemory(Memory):
         self._store = store
         self._file: File | None = None
 
-    async def read(self) -> dict[str, Looked]:
+    async def read(self) -> dict[str, JobState]:
         self._file = self._store.read(SHARED_FILE)
         return shared_runs(self._store)
 
-    async def write(self, looked: Mapping[str, Looked]) -> bool:
+    async def write(self, looked: Mapping[str, JobState]) -> bool:
         data = msgspec.json.format(msgspec.json.encode(looked), indent=1) + b"\n"
         try:
             expected = Expect.as_read(SHARED_FILE, self._file)
@@ -114,7 +114,7 @@ class SharedMemory(Memory):
         return True
 
 
-def shared_runs(store: Store) -> dict[str, Looked]:
+def shared_runs(store: Store) -> dict[str, JobState]:
     """Returns the recorded state of the cluster's jobs. Empty if the file is invalid."""
     file = store.read(SHARED_FILE)
     try:
@@ -123,8 +123,8 @@ def shared_runs(store: Store) -> dict[str, Looked]:
         return {}
 
 
-def _decoded(data: bytes) -> dict[str, Looked]:
-    return msgspec.json.decode(data, type=dict[str, Looked])
+def _decoded(data: bytes) -> dict[str, JobState]:
+    return msgspec.json.decode(data, type=dict[str, JobState])
 
 
 class Scheduler:

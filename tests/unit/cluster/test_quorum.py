@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvorum.cluster import Explanation, Voter, explain
-from kvorum.cluster.quorum import DEVICE, Device, Rules, Sets, Shape, StoreWord
+from kvorum.cluster.quorum import DEVICE, Device, Rules, Sets, Shape, StoreAccess
 
 
 def nodes(*votes: int, absent: tuple[int, ...] = ()) -> tuple[Voter, ...]:
@@ -109,7 +109,7 @@ def test_the_returns_are_all_smallest_sets_that_bring_quorum_back(shape: Shape) 
 
 @given(shapes(), st.booleans(), st.booleans())
 def test_every_shape_is_explained_in_whole_sentences(shape: Shape, quorate: bool, writable: bool) -> None:
-    told = explain(shape, quorate=quorate, store=StoreWord(writable, "" if writable else "n2 knows more"))
+    told = explain(shape, quorate=quorate, store=StoreAccess(writable, "" if writable else "n2 knows more"))
     assert told.sentence == told.sentences[0]
     assert all(one and one == one.strip() and "  " not in one for one in told.sentences)
     assert told.writable is writable and told.quorate is quorate
@@ -166,10 +166,10 @@ def test_corosyncs_word_goes_before_our_sum() -> None:
 
 def test_where_corosync_and_the_store_differ_both_are_said() -> None:
     waits = "waiting for n1, last seen together at 2026-11-28 10:00:00 UTC"
-    told = explain(Shape(nodes(1, 1, absent=(1,)), Device(1, True)), store=StoreWord(False, waits))
+    told = explain(Shape(nodes(1, 1, absent=(1,)), Device(1, True)), store=StoreAccess(False, waits))
     assert told.quorate and not told.writable
     assert told.sentences[1] == f"Corosync has quorum, but nothing can be changed here: {waits}."
-    agreed = explain(nodes(1, 1, 1), store=StoreWord(True))
+    agreed = explain(nodes(1, 1, 1), store=StoreAccess(True))
     assert agreed.writable and not any("Corosync has quorum, but" in one for one in agreed.sentences)
 
 

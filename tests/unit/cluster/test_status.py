@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.cluster.quorum import Device, Shape, StoreWord, Voter
+from kvorum.cluster.quorum import Device, Shape, StoreAccess, Voter
 from kvorum.cluster.status import (
     ClusterView,
     StatusNode,
@@ -21,7 +21,7 @@ from kvorum.cluster.status import (
 )
 from kvorum.cluster.watch import counted
 from kvorum.cluster.watch.links import Counted
-from kvorum.core.features import Told, note
+from kvorum.core.features import Advertised, note
 from kvorum.corosync import Flag, NodeState, RingId, VoteInfo
 
 
@@ -84,17 +84,17 @@ def test_nodes_have_decimal_ids_and_names() -> None:
 def test_the_store_says_why_nothing_can_be_changed(tmp_path: Path) -> None:
     members = {"cluster": {"quorate": 0, "reason": "waiting for hp1"}}
     (tmp_path / ".members").write_text(json.dumps(members))
-    assert store_word(tmp_path) == (StoreWord(False, "waiting for hp1"), False, {}, [])
+    assert store_word(tmp_path) == (StoreAccess(False, "waiting for hp1"), False, {}, [])
     (tmp_path / "ha").mkdir()
     (tmp_path / "ha" / "resources.cfg").write_text("vm: 100\n")
     shown = {"quorate": 1, "refused": {"hp2": "too old"}, "warnings": ["Link 0 is down."]}
     (tmp_path / ".members").write_text(json.dumps({"cluster": shown}))
-    assert store_word(tmp_path) == (StoreWord(True), True, {"hp2": "too old"}, ["Link 0 is down."])
+    assert store_word(tmp_path) == (StoreAccess(True), True, {"hp2": "too old"}, ["Link 0 is down."])
     edits = refused_edits({"hp2": "too old"})
     assert quorum_block(explain_view(view()), edits).endswith(
         "hp2: too old; the cluster keeps its present version.\n"
     )
-    told = quorum_block(explain_view(view(), StoreWord(False, "waiting for hp1")))
+    told = quorum_block(explain_view(view(), StoreAccess(False, "waiting for hp1")))
     assert "Corosync has quorum, but nothing can be changed here: waiting for hp1.\n" in told
 
 
@@ -131,7 +131,7 @@ def test_different_versions_of_the_nodes_are_told(tmp_path: Path) -> None:
     )
     for node, version in (("n1", "0.2.0"), ("n2", "0.1.0")):
         (tmp_path / "nodes" / node).mkdir(parents=True)
-        (tmp_path / "nodes" / node / "version.json").write_text(note(Told(version, ())))
+        (tmp_path / "nodes" / node / "version.json").write_text(note(Advertised(version, ())))
     (tmp_path / "nodes" / "n3").mkdir()
     _, _, _, warned = store_word(tmp_path)
     assert warned == [

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from kvorum.access import Throttle
-from kvorum.cluster.guest_import import Brought
+from kvorum.cluster.guest_import import GuestImport
 from kvorum.cluster.join_token import FILE, Tokens, read_ticket
 from kvorum.cluster.methods import tokens
 from kvorum.cluster.methods.admitting import add_node
@@ -109,7 +109,7 @@ async def test_only_the_hash_is_in_the_store(ctx: Context) -> None:
 async def test_guests_and_storages_come_with_the_node_or_not_at_all(ctx: Context, stranger: Context) -> None:
     secret = await secret_of(ctx)
     storages = "dir: fast\n\tpath /mnt/fast\n"
-    brought = Brought({"100": "scsi0: fast:100/a.raw\n"}, storages)
+    brought = GuestImport({"100": "scsi0: fast:100/a.raw\n"}, storages)
     await ctx.store.write("nodes/n1/qemu-server/100.conf", "memory: 64\n")
     asked = request(secret).model_copy(update={"brought": brought.text()})
     with pytest.raises(Conflict, match=r"VM 100 \(exists on node n1\)"):

@@ -7,13 +7,13 @@ from dataclasses import replace
 import pytest
 
 from kvorum.core import features
-from kvorum.core.features import Feature, NodeVersion, NodeVersions, Told, keeper, note, noted
+from kvorum.core.features import Advertised, Feature, NodeVersion, NodeVersions, keeper, note, noted
 
 HA = Feature("ha", "High availability", "0.2")
-NEW, OLD = Told("0.2.0", ("ha",)), Told("0.1.0")
+NEW, OLD = Advertised("0.2.0", ("ha",)), Advertised("0.1.0")
 
 
-def cluster(*told: Told, off: tuple[str, ...] = ()) -> NodeVersions:
+def cluster(*told: Advertised, off: tuple[str, ...] = ()) -> NodeVersions:
     names = [f"n{number}" for number in range(1, len(told) + 1)]
     nodes = [NodeVersion(name, name not in off, one) for name, one in zip(names, told, strict=True)]
     return NodeVersions(tuple(nodes))
@@ -31,11 +31,11 @@ def test_a_feature_that_all_nodes_have_may_be_used() -> None:
         (cluster(NEW, NEW, OLD), "High availability needs Kvorum 0.2 on all nodes; n3 has 0.1.0."),
         (cluster(NEW, OLD, OLD), "High availability needs Kvorum 0.2 on all nodes; n2 and n3 have 0.1.0."),
         (
-            cluster(NEW, OLD, Told("0.1.1"), OLD),
+            cluster(NEW, OLD, Advertised("0.1.1"), OLD),
             "High availability needs Kvorum 0.2 on all nodes; n2 and n4 have 0.1.0, n3 has 0.1.1.",
         ),
         (
-            cluster(NEW, Told()),
+            cluster(NEW, Advertised()),
             "High availability needs Kvorum 0.2 on all nodes; n2 has not reported its version yet.",
         ),
         (
@@ -44,7 +44,7 @@ def test_a_feature_that_all_nodes_have_may_be_used() -> None:
             "Upgrade n3 after the next start, or remove it from the cluster (pvecm delnode).",
         ),
         (
-            cluster(NEW, Told(), off=("n2",)),
+            cluster(NEW, Advertised(), off=("n2",)),
             "High availability needs Kvorum 0.2 on all nodes; n2 is off and has not reported its version. "
             "Upgrade n2 after the next start, or remove it from the cluster (pvecm delnode).",
         ),
@@ -64,15 +64,15 @@ def test_a_node_that_is_off_counts_with_what_it_told_last() -> None:
     ("nodes", "sentence"),
     [
         (cluster(NEW, NEW), ""),
-        (cluster(NEW, Told()), ""),
-        (cluster(Told()), ""),
+        (cluster(NEW, Advertised()), ""),
+        (cluster(Advertised()), ""),
         (
             cluster(OLD, NEW, OLD),
             "The nodes have different versions of Kvorum: n2 has 0.2.0, n1 and n3 have 0.1.0. "
             "Upgrade n1 and n3 to 0.2.0.",
         ),
         (
-            cluster(Told("0.10.0"), Told("0.9.1")),
+            cluster(Advertised("0.10.0"), Advertised("0.9.1")),
             "The nodes have different versions of Kvorum: n1 has 0.10.0, n2 has 0.9.1. Upgrade n2 to 0.10.0.",
         ),
     ],
@@ -81,18 +81,18 @@ def test_different_versions_are_told_with_the_nodes_to_upgrade(nodes: NodeVersio
     assert nodes.difference() == sentence
 
 
-@pytest.mark.parametrize("told", [NEW, OLD, Told("0.2.0", ()), Told("0.2.0", ("a", "b"))])
-def test_a_note_tells_what_was_written(told: Told) -> None:
+@pytest.mark.parametrize("told", [NEW, OLD, Advertised("0.2.0", ()), Advertised("0.2.0", ("a", "b"))])
+def test_a_note_tells_what_was_written(told: Advertised) -> None:
     assert noted(note(told)) == told
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", "7", '{"features": []}', '{"version": "1", "features": 3}'])
 def test_a_note_that_can_not_be_read_tells_nothing(text: str) -> None:
-    assert noted(text) == Told()
+    assert noted(text) == Advertised()
 
 
 def test_a_note_of_a_later_version_may_hold_more() -> None:
-    assert noted('{"version": "0.3.0", "features": ["x"], "more": {}}') == Told("0.3.0", ("x",))
+    assert noted('{"version": "0.3.0", "features": ["x"], "more": {}}') == Advertised("0.3.0", ("x",))
 
 
 def test_the_first_node_that_knows_notes_writes_them() -> None:
@@ -103,4 +103,4 @@ def test_the_first_node_that_knows_notes_writes_them() -> None:
 def test_a_feature_s_name_stands_for_one_thing() -> None:
     names = [feature.name for feature in features.FEATURES]
     assert len(set(names)) == len(names)
-    assert features.own("0.2.0") == Told("0.2.0", tuple(names))
+    assert features.own("0.2.0") == Advertised("0.2.0", tuple(names))

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from kvorum.guests.migration.arrival import Word, decided
+from kvorum.guests.migration.arrival import Ending, decided
 from kvorum.store import MakeDirectory, Member, Membership, Operation, Rename, Write
 from kvorum.store.memory import MemoryStore
 
@@ -18,10 +18,10 @@ MOVED_AND_UNLOCKED_BY_HAND = [(Rename(THERE, HERE),), (Write.of(HERE, FREE),)]
 
 
 @pytest.mark.parametrize(
-    ("changes", "word"), [(COMMIT, Word.COMMITTED), (MOVED_AND_UNLOCKED_BY_HAND, Word.UNLOCKED)]
+    ("changes", "word"), [(COMMIT, Ending.COMMITTED), (MOVED_AND_UNLOCKED_BY_HAND, Ending.UNLOCKED)]
 )
 async def test_only_one_change_that_moves_and_unlocks_is_a_commit(
-    changes: list[tuple[Operation, ...]], word: Word
+    changes: list[tuple[Operation, ...]], ending: Ending
 ) -> None:
     members = tuple(Member(name=f"n{i}", nodeid=i, address="127.0.0.1", online=True) for i in (1, 2))
     store = MemoryStore("n2", Membership(cluster="c", members=members, quorate=True, version=1))
@@ -33,11 +33,11 @@ async def test_only_one_change_that_moves_and_unlocks_is_a_commit(
     assert not waiting.done()
     for operations in changes:
         await store.transact(operations)
-    assert await asyncio.wait_for(waiting, 10) is word
+    assert await asyncio.wait_for(waiting, 10) is ending
 
 
 async def test_a_daemon_that_starts_later_does_not_know_who_has_moved_it() -> None:
     members = tuple(Member(name=f"n{i}", nodeid=i, address="127.0.0.1", online=True) for i in (1, 2))
     store = MemoryStore("n2", Membership(cluster="c", members=members, quorate=True, version=1))
     await store.write(HERE, FREE)
-    assert await asyncio.wait_for(decided(store, 100, "n1", locked=True), 10) is Word.UNLOCKED
+    assert await asyncio.wait_for(decided(store, 100, "n1", locked=True), 10) is Ending.UNLOCKED

@@ -12,7 +12,7 @@ from guests_world import Lines, MemoryStore, Node
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
-from kvorum.guests.disk_move.reassign import Gift, Giver, check
+from kvorum.guests.disk_move.reassign import Reassigner, Reassignment, check
 from kvorum.guests.disk_move.rescan import Rescan, rescanned
 from kvorum.guests.errors import GuestError
 from kvorum.guests.volumes.unfinished import Unfinished
@@ -43,8 +43,8 @@ class Two:
             await self.store.write(f"nodes/n1/qemu-server/{vmid}.conf", f"scsi0: {volume},size={vmid}M\n")
 
     @property
-    def giver(self) -> Giver:
-        return Giver(self.node.manager, self.node.storages, self.node.unfinished)
+    def reassigner(self) -> Reassigner:
+        return Reassigner(self.node.manager, self.node.storages, self.node.unfinished)
 
     def config(self, vmid: int) -> GuestConfig:
         return self.node.manager.registry.config(vmid)
@@ -66,31 +66,33 @@ async def two(tmp_path: Path) -> Two:
 
 
 async def test_a_disk_gets_the_next_name_that_is_free_there(two: Two) -> None:
-    await two.giver.give(Gift(100, "scsi0", 101, "virtio3"), two.log)
+    await two.reassigner.reassign(Reassignment(100, "scsi0", 101, "virtio3"), two.log)
     assert two.images == {"101/vm-101-disk-0.raw", "101/vm-101-disk-1.raw"}
     assert two.config(100).disks == {}
     assert two.config(101).settings["virtio3"] == "local:101/vm-101-disk-1.raw,size=100M"
     assert (two.root / "vz/images/101/vm-101-disk-1.raw").stat().st_size == 100 * MIB
     assert two.notes == []
-    await two.giver.give(Gift(101, "scsi0", 100, "unused0"), two.log)
+    await two.reassigner.reassign(Reassignment(101, "scsi0", 100, "unused0"), two.log)
     assert two.config(100).settings == {"unused0": "local:100/vm-100-disk-0.raw"}
 
 
 @pytest.mark.parametrize(
     ("gift", "said"),
     [
-        (Gift(100, "scsi0", 101, "scsi0"), "VM 101 already has 'scsi0'"),
-        (Gift(100, "scsi1", 101, "scsi1"), "disk 'scsi1' does not exist; VM 100 has scsi0"),
-        (Gift(100, "scsi0", 100, "scsi1"), "VM 100 already has scsi0"),
-        (Gift(100, "scsi0", 102, "scsi1"), "102.conf' does not exist"),
-        (Gift(100, "scsi0", 101, "scsi1", digest="0" * 40), "detected modified configuration"),
-        (Gift(100, "scsi0", 101, "scsi1", target_digest="0" * 40), "detected modified configuration"),
+        (Reassignment(100, "scsi0", 101, "scsi0"), "VM 101 already has 'scsi0'"),
+        (Reassignment(100, "scsi1", 101, "scsi1"), "disk 'scsi1' does not exist; VM 100 has scsi0"),
+        (Reassignment(100, "scsi0", 100, "scsi1"), "VM 100 already has scsi0"),
+        (Reassignment(100, "scsi0", 102, "scsi1"), "102.conf' does not exist"),
+        (Reassignment(100, "scsi0", 101, "scsi1", digest="0" * 40), "detected modified configuration"),
+        (Reassignment(100, "scsi0", 101, "scsi1", target_digest="0" * 40), "detected modified configuration"),
     ],
 )
-async def test_what_stands_against_it_is_said_and_nothing_changes(two: Two, gift: Gift, said: str) -> None:
+async def test_what_stands_against_it_is_said_and_nothing_changes(
+    two: Two, move: Reassignment, said: str
+) -> None:
     before = two.images
     with pytest.raises(KvorumError, match=said):
-        await two.giver.give(gift, two.log)
+        await two.reassigner.reassign(move, two.log)
     assert two.images == before and two.notes == []
 
 
@@ -106,20 +108,20 @@ async def test_whenever_it_is_broken_off_names_and_files_agree_in_the_end(
     async def no_settling(*_: object, **__: object) -> None:
         return
 
-    for place, name, given in ((Giver, "_write", False), (DirectoryStorage, "hand_over", True)):
+    for place, name, reassigned in ((Reassigner, "_write", False), (DirectoryStorage, "hand_over", True)):
         with monkeypatch.context() as patch:
             patch.setattr(place, name, dies)
-            if not given:
+            if not reassigned:
                 patch.setattr(Unfinished, "_settle", no_settling)
             with pytest.raises(Died):
-                await two.giver.give(Gift(100, "scsi0", 101, "scsi1"), two.log)
+                await two.reassigner.reassign(Reassignment(100, "scsi0", 101, "scsi1"), two.log)
         assert len(two.notes) == 1
-        assert ("scsi1" in two.config(101).disks) == given
+        assert ("scsi1" in two.config(101).disks) == reassigned
         await two.node.unfinished.settle_earlier()
         assert two.notes == []
         assert (
             two.images == {"101/vm-101-disk-0.raw", "101/vm-101-disk-1.raw"}
-            if given
+            if reassigned
             else len(two.images) == 2
         )
 
@@ -132,7 +134,7 @@ async def test_a_name_that_can_not_be_given_now_is_given_later(
 
     with monkeypatch.context() as patch:
         patch.setattr(DirectoryStorage, "hand_over", fails)
-        await two.giver.give(Gift(100, "scsi0", 101, "scsi1"), two.log)
+        await two.reassigner.reassign(Reassignment(100, "scsi0", 101, "scsi1"), two.log)
     assert "the storage is away; the node tries again every minute" in two.log.text
     await two.node.unfinished.settle_earlier()
     assert two.images == {"101/vm-101-disk-0.raw", "101/vm-101-disk-1.raw"} and two.notes == []
@@ -161,15 +163,15 @@ SNAPSHOT = "\n[one]\nscsi3: aa:100/vm-100-disk-1.raw\n"
     ],
 )  # fmt: skip
 def test_what_is_in_use_is_not_given_away(
-    giver: str, taker: str, key: str, to: str, runs: set[int], said: str
+    reassigner: str, taker: str, key: str, to: str, runs: set[int], said: str
 ) -> None:
     with pytest.raises(GuestError, match=said):
-        check(config(100, giver), config(101, taker), Gift(100, key, 101, to), frozenset(runs))
+        check(config(100, reassigner), config(101, taker), Reassignment(100, key, 101, to), frozenset(runs))
 
 
 def test_an_unused_disk_of_a_running_guest_may_go_to_a_running_one() -> None:
-    gift = Gift(100, "unused0", 101, "unused0")
-    assert check(config(100, DISK), config(101, ""), gift, frozenset({100, 101})).name.endswith("1.raw")
+    move = Reassignment(100, "unused0", 101, "unused0")
+    assert check(config(100, DISK), config(101, ""), move, frozenset({100, 101})).name.endswith("1.raw")
 
 
 # Found again
@@ -180,7 +182,7 @@ def volume(volid: str, size: int = MIB, vmid: int = 100) -> Volume:
 
 
 def test_volumes_that_nobody_names_become_unused_and_sizes_are_set_right() -> None:
-    given = config(
+    reassigned = config(
         100,
         "ide2: aa:iso/x.iso,media=cdrom,size=3M\nscsi0: aa:100/vm-100-disk-0.raw,ssd=1,size=1M\n"
         "unused0: aa:100/vm-100-disk-1.raw\n\n[PENDING]\nscsi1: aa:100/vm-100-disk-2.raw\n\n"
@@ -189,7 +191,7 @@ def test_volumes_that_nobody_names_become_unused_and_sizes_are_set_right() -> No
     there = [volume(f"aa:100/vm-100-disk-{n}.raw") for n in range(5)]
     there += [volume("aa:100/vm-100-state-one.raw"), volume("aa:101/vm-101-disk-0.raw", vmid=101)]
     there[0] = volume("aa:100/vm-100-disk-0.raw", 2 * MIB)
-    after, lines = rescanned(given, there)
+    after, lines = rescanned(reassigned, there)
     assert after.settings["scsi0"] == "aa:100/vm-100-disk-0.raw,ssd=1,size=2M"
     assert after.settings["unused1"] == "aa:100/vm-100-disk-4.raw"
     assert len(after.unused) == 2 and len(lines) == 2

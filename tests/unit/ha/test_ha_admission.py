@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from kvorum.ha.admission import Cause, Lack, admission, outlook
+from kvorum.ha.admission import Cause, Shortage, admission, outlook
 from kvorum.ha.manager import decide
 from kvorum.ha.model import ManagerStatus, Node, Request, Resource, Result, State, Status, Usage
 from kvorum.ha.placement import Scheduler
@@ -56,7 +56,7 @@ def test_a_cluster_with_room_for_all_guests_is_fine() -> None:
 def test_guests_without_room_are_named_with_the_reason() -> None:
     status, facts = cluster({"vm:1": ("n1", 10), "vm:2": ("n2", 8), "vm:3": ("n3", 12)})
     found = {each.node: dict(each.without_room) for each in admission(status, facts)}
-    lack = Lack(Cause.MEMORY, "No other node has enough memory left. n2 has the most: 8 GiB.")
+    lack = Shortage(Cause.MEMORY, "No other node has enough memory left. n2 has the most: 8 GiB.")
     assert found["n1"] == {"vm:1": lack}
     assert found.keys() == {"n1", "n2", "n3"}
 

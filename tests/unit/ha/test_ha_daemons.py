@@ -24,7 +24,7 @@ from kvorum.ha.daemons.agent import GuestAgent
 from kvorum.ha.daemons.crm import Crm
 from kvorum.ha.daemons.link import SOCKET
 from kvorum.ha.daemons.lrm import Lrm, listening
-from kvorum.ha.heartbeat import Life
+from kvorum.ha.heartbeat import Incarnation
 from kvorum.ha.model import Disarm, ManagerStatus, State
 from kvorum.ha.timing import Timing
 from kvorum.interface import TaskLog
@@ -381,7 +381,7 @@ async def test_the_lrm_sleeps_when_the_last_resource_is_gone(world: World) -> No
 
 
 async def test_heartbeats_count_again_after_the_lrm_has_slept(world: World) -> None:
-    def latest() -> tuple[Life, int]:
+    def latest() -> tuple[Incarnation, int]:
         beat = wire.decode(world.store.published(lrm_module.BEAT)["n1"])
         assert beat is not None
         return beat.life, beat.number

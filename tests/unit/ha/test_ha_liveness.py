@@ -6,9 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from kvorum.ha.ballots import Ballot, Ballots
-from kvorum.ha.crm import Home, Record, Shown, see, write
+from kvorum.ha.crm import Owner, Record, Shown, see, write
 from kvorum.ha.daemons.cluster import DeviceVote
-from kvorum.ha.heartbeat import Life
+from kvorum.ha.heartbeat import Incarnation
 from kvorum.ha.jitter import MOST_S, Jitter
 from kvorum.ha.liveness import Liveness
 from kvorum.ha.manager import decide
@@ -22,7 +22,7 @@ TIMING = Timing()
 
 
 def start(name: str, now: float = 0.0, records: dict[str, int] | None = None) -> Liveness:
-    return Liveness(name, Life(1, 1), [Ballot(1, VOTES)], TIMING, records or {}, now)
+    return Liveness(name, Incarnation(1, 1), [Ballot(1, VOTES)], TIMING, records or {}, now)
 
 
 def exchange(nodes: list[Liveness], now: float) -> None:
@@ -83,7 +83,7 @@ def test_short_times_need_heartbeats_that_are_confirmed_in_time() -> None:
 def test_echoes_of_an_earlier_life_renew_no_lease() -> None:
     one, two = start("n1"), start("n2")
     exchange([one, two], 1.0)
-    again = Liveness("n1", Life(2, 1), [Ballot(1, VOTES)], TIMING, {}, 0.0)
+    again = Liveness("n1", Incarnation(2, 1), [Ballot(1, VOTES)], TIMING, {}, 0.0)
     again.beat(2.0, idle=False)
     again.hear(two.beat(2.0, idle=False), 2.0)
     assert not again.lease.holds(2.0)
@@ -124,7 +124,7 @@ def test_the_lrm_acts_only_on_what_is_acknowledged() -> None:
 
 
 def test_with_a_quorum_device_an_acknowledged_transaction_renews_the_lease_of_a_lone_node() -> None:
-    one = Liveness("n1", Life(1, 1), [Ballot(1, {"n1": 1, "n2": 1}, 1)], TIMING, {}, 0.0)
+    one = Liveness("n1", Incarnation(1, 1), [Ballot(1, {"n1": 1, "n2": 1}, 1)], TIMING, {}, 0.0)
     for now in range(1, 30):
         one.beat(float(now), idle=False)
         if question := one.question:
@@ -184,7 +184,7 @@ def lost_node(seconds: float) -> tuple[Shown, list[Liveness]]:
         ),
         2,
         {},
-        {"vm:1": Home("n3", 1)},
+        {"vm:1": Owner("n3", 1)},
     )
     return shown, nodes[:2]
 
@@ -219,7 +219,7 @@ def test_a_takeover_waits_for_the_lease_and_expects_all_versions() -> None:
 def test_only_a_boot_that_had_no_lease_proves_that_a_lost_node_restarted() -> None:
     one, two, three = start("n1"), start("n2"), start("n3")
     exchange([one, two, three], 1.0)
-    rebooted = Liveness("n3", Life(2, 1), [Ballot(1, VOTES)], TIMING, {}, 0.0)
+    rebooted = Liveness("n3", Incarnation(2, 1), [Ballot(1, VOTES)], TIMING, {}, 0.0)
     exchange([two, rebooted], 2.0)  # n1 has not heard of it
     for node in (one, two):
         node.show({"n3": 7})
@@ -227,7 +227,7 @@ def test_only_a_boot_that_had_no_lease_proves_that_a_lost_node_restarted() -> No
     one.hear(rebooted.beat(6.0, idle=False), 6.0)
     assert rebooted.lease.holds(6.0)
     assert not one.judge.restarted("n3", 7, ["n1", "n2"])
-    again = Liveness("n3", Life(3, 1), [Ballot(1, VOTES)], TIMING, {}, 0.0)
+    again = Liveness("n3", Incarnation(3, 1), [Ballot(1, VOTES)], TIMING, {}, 0.0)
     one.hear(again.beat(7.0, idle=False), 7.0)
     assert one.judge.restarted("n3", 7, ["n1", "n2"])
     assert not one.judge.restarted("n3", 8, ["n1", "n2"])
@@ -251,7 +251,7 @@ def test_a_change_of_votes_needs_both_majorities_until_all_nodes_know_it() -> No
 
 def test_a_node_that_joins_is_confirmed_and_one_that_left_is_not() -> None:
     one, two = start("n1"), start("n2")
-    four = Liveness("n4", Life(1, 1), [Ballot(2, {"n1": 1, "n2": 1, "n4": 1})], TIMING, {}, 0.0)
+    four = Liveness("n4", Incarnation(1, 1), [Ballot(2, {"n1": 1, "n2": 1, "n4": 1})], TIMING, {}, 0.0)
     exchange([one, two, four], 1.0)
     assert not four.lease.holds(1.0)
     for node in (one, two):

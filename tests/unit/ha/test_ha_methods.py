@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from stand_ins import Everything
 
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
-from kvorum.core.features import Told, note, note_path, own
+from kvorum.core.features import Advertised, note, note_path, own
 from kvorum.core.paths import Paths
 from kvorum.guests import config_path
 from kvorum.guests.status.statistics import KEY as GUESTS_TOLD
@@ -142,7 +142,7 @@ async def test_what_ha_can_not_manage_is_refused(api: Api, given: dict[str, obje
 
 
 async def test_a_node_of_an_older_version_is_named(api: Api) -> None:
-    await api.store.write(note_path("n3"), note(Told("0.1.0")))
+    await api.store.write(note_path("n3"), note(Advertised("0.1.0")))
     with pytest.raises(KvorumError, match=r"needs Kvorum 0\.2 on all nodes; n3 has 0\.1\.0"):
         await api("POST", "resources", sid="100")
 

@@ -6,27 +6,27 @@ from dataclasses import replace
 
 import pytest
 
-from kvorum.ha.admission import Cause, Lack, Outlook
+from kvorum.ha.admission import Cause, Outlook, Shortage
 from kvorum.ha.agent import Policy
 from kvorum.ha.model import Request, Resource, State, Status
-from kvorum.ha.node_loss import Fate, Situation, Then, node_loss
+from kvorum.ha.node_loss import Consequence, OnShutdown, Situation, node_loss
 
-OUTLOOK = Outlook("n1", {"vm:100": "n2", "vm:101": "n3"}, {"vm:101": Lack(Cause.MEMORY, "No room.")})
+OUTLOOK = Outlook("n1", {"vm:100": "n2", "vm:101": "n3"}, {"vm:101": Shortage(Cause.MEMORY, "No room.")})
 NOW = Situation(
     {sid: Resource(sid, node="n1") for sid in ("vm:100", "vm:101")},
     {"vm:100": Status(State.STARTED, "n1"), "vm:101": Status(State.STARTED, "n1")},
 )
 
 
-def fates(now: Situation, *, quorate: bool = True) -> dict[int, Fate]:
+def fates(now: Situation, *, quorate: bool = True) -> dict[int, Consequence]:
     loss = node_loss("n1", OUTLOOK, [100, 200], now, quorate=quorate)
     return {each.vmid: each for each in loss.guests}
 
 
 def test_each_guest_starts_elsewhere_or_stays_off_with_its_reason() -> None:
     found = fates(NOW)
-    assert found[100] == Fate(100, "n2")
-    assert found[101] == Fate(101, "n3", "memory", "No room.")
+    assert found[100] == Consequence(100, "n2")
+    assert found[101] == Consequence(101, "n3", "memory", "No room.")
     assert (found[200].target, found[200].cause) == ("", "unmanaged")
     assert "until n1 is back" in found[200].sentence
 
@@ -55,13 +55,13 @@ def test_a_guest_that_is_to_be_off_is_not_missed() -> None:
 @pytest.mark.parametrize(
     ("policy", "quorate", "shutdown", "reboot"),
     [
-        (Policy.CONDITIONAL, True, Then.RECOVER, Then.WAIT),
-        (Policy.CONDITIONAL, False, Then.WAIT, Then.WAIT),
-        (Policy.MIGRATE, False, Then.MOVE, Then.MOVE),
+        (Policy.CONDITIONAL, True, OnShutdown.RECOVER, OnShutdown.WAIT),
+        (Policy.CONDITIONAL, False, OnShutdown.WAIT, OnShutdown.WAIT),
+        (Policy.MIGRATE, False, OnShutdown.MOVE, OnShutdown.MOVE),
     ],
 )
 def test_an_ordered_shutdown_follows_the_policy(
-    policy: Policy, quorate: bool, shutdown: Then, reboot: Then
+    policy: Policy, quorate: bool, shutdown: OnShutdown, reboot: OnShutdown
 ) -> None:
     loss = node_loss("n1", OUTLOOK, [], replace(NOW, policy=policy), quorate=quorate)
     assert (loss.shutdown, loss.reboot) == (shutdown, reboot)

@@ -8,12 +8,12 @@ from pathlib import Path
 from kvorum.interface import Context, Identity, Services
 from kvorum.node.host_files import HostFiles
 from kvorum.node.network_apply import NetworkChange
-from kvorum.node.network_rollback import Sight
+from kvorum.node.network_rollback import Reachability
 from kvorum.store.memory import MemoryStore
 
 
-async def _nobody() -> Sight:
-    return Sight()
+async def _nobody() -> Reachability:
+    return Reachability()
 
 
 class Rights:

@@ -13,7 +13,7 @@ from kvorum.core.errors import Conflict, KvorumError
 from kvorum.node import network_apply, network_rollback
 from kvorum.node.host_files import HostFiles
 from kvorum.node.network_apply import NetworkChange
-from kvorum.node.network_rollback import Sight
+from kvorum.node.network_rollback import Reachability
 
 OLD, NEW = "# old\n", "# new\n"
 
@@ -23,7 +23,7 @@ class Dead(BaseException):
 
 
 class World:
-    """A node with ifupdown2; ``sight`` says who is reachable with what is loaded."""
+    """A node with ifupdown2; ``reachability`` says who is reachable with what is loaded."""
 
     def __init__(self, etc: Path) -> None:
         self.files = HostFiles(etc)
@@ -31,11 +31,11 @@ class World:
         self.files.write("network/interfaces.new", NEW)
         self.loaded: list[str] = []
         self.fails_on: set[str] = set()
-        self.sight: Callable[[str], Sight] = lambda loaded: Sight()
+        self.reachability: Callable[[str], Reachability] = lambda loaded: Reachability()
         self.change = NetworkChange(self.files, self.look)
 
-    async def look(self) -> Sight:
-        return self.sight(self.loaded[-1] if self.loaded else OLD)
+    async def look(self) -> Reachability:
+        return self.reachability(self.loaded[-1] if self.loaded else OLD)
 
     async def run(self, command: str, log: object, names: object = ()) -> None:
         text = self.files.read("network/interfaces")
@@ -64,7 +64,7 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
 
 async def test_a_node_that_stays_reachable_keeps_the_new_file(world: World) -> None:
     log = Lines()
-    world.sight = lambda loaded: Sight(frozenset({"n2"}), quorate=True)
+    world.reachability = lambda loaded: Reachability(frozenset({"n2"}), quorate=True)
     await world.change.apply(NEW, log, remote=False, confirm_s=0.2)
     assert (world.found(), world.loaded) == (KEPT, [NEW])
     assert log.lines == ["the node is reachable: n2 answer"]
@@ -72,7 +72,7 @@ async def test_a_node_that_stays_reachable_keeps_the_new_file(world: World) -> N
 
 async def test_a_node_that_is_cut_off_has_the_old_configuration_again_by_itself(world: World) -> None:
     log = Lines()
-    world.sight = lambda loaded: Sight(frozenset({"n2"} if loaded == OLD else ()))
+    world.reachability = lambda loaded: Reachability(frozenset({"n2"} if loaded == OLD else ()))
     with pytest.raises(
         KvorumError, match="no answer from n2; the old configuration was restored, and the change"
     ):
@@ -141,9 +141,9 @@ async def test_a_stopped_task_brings_the_old_configuration_back(world: World) ->
 
 
 async def test_what_is_edited_while_it_is_applied_goes_on_waiting(world: World) -> None:
-    async def edit() -> Sight:
+    async def edit() -> Reachability:
         world.files.write("network/interfaces.new", "# newer\n")
-        return Sight()
+        return Reachability()
 
     world.change = NetworkChange(world.files, edit)
     await world.change.apply(NEW, Lines(), remote=False, confirm_s=0.2)
@@ -161,7 +161,7 @@ async def test_a_daemon_that_dies_at_any_step_leaves_the_old_or_the_new_wholly(
         world.files.write("network/interfaces", OLD)
         world.files.write("network/interfaces.new", NEW)
         world.loaded.clear()
-        world.sight = lambda loaded: Sight(gateway=loaded == OLD or reachable)
+        world.reachability = lambda loaded: Reachability(gateway=loaded == OLD or reachable)
         left = step
 
         def effect() -> None:

@@ -14,7 +14,7 @@ from guests_world import QEMU, World
 from replication_world import KEYS, MIB, UUID, DirectPeers, Replication
 
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import REPLICATION, Told, note, note_path, own
+from kvorum.core.features import REPLICATION, Advertised, note, note_path, own
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, config_path
 from kvorum.guests.point_in_time import PointsInTime
@@ -70,7 +70,7 @@ async def test_an_older_node_keeps_guests_from_a_new_generation() -> None:
     members = tuple(Member(name=f"n{i}", nodeid=i, address="127.0.0.1", online=i == 1) for i in (1, 2))
     store = MemoryStore("n1", Membership(cluster="c", members=members, quorate=True, version=1))
     config = GuestConfig.parse(100, f"vmgenid: {UUID}\n")
-    await store.write(note_path("n2"), note(Told("0.2.0", (REPLICATION.name,))))
+    await store.write(note_path("n2"), note(Advertised("0.2.0", (REPLICATION.name,))))
     assert failover.gone_back(store, config) == {}, "n2 would remove the replica"
     await store.write(note_path("n2"), note(own("0.2.0")))
     assert len(failover.gone_back(store, config)["vmgenid"]) == len(UUID)

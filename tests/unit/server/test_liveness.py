@@ -16,17 +16,17 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(liveness, "PROBE_S", 0.05)
 
 
-class Door:
+class Listener:
     """What a node does about knocks: ``answers`` at first, then ``then``."""
 
     def __init__(self, answers: int = 0, then: Exception | None = None) -> None:
-        self.answers, self.then, self.knocks, self.at_once = answers, then, 0, 0
+        self.answers, self.then, self.probes, self.at_once = answers, then, 0, 0
 
     async def __call__(self, node: str) -> None:
-        self.knocks += 1
+        self.probes += 1
         self.at_once += 1
         try:
-            if self.knocks <= self.answers:
+            if self.probes <= self.answers:
                 return
             if self.then is not None:
                 raise self.then
@@ -40,18 +40,18 @@ def test_a_node_that_dies_just_after_a_knock_is_named_within_three_seconds() -> 
 
 
 async def test_a_quick_answer_costs_no_knock() -> None:
-    door = Door()
-    async with LivenessProbe(door).awaiting("n2", "10.0.0.2"):
+    listener = Listener()
+    async with LivenessProbe(listener).awaiting("n2", "10.0.0.2"):
         await asyncio.sleep(0)
     await asyncio.sleep(0.1)
-    assert door.knocks == 0
+    assert listener.probes == 0
 
 
 async def test_a_slow_node_is_waited_for() -> None:
-    door = Door(answers=1000)
-    async with LivenessProbe(door).awaiting("n2", "10.0.0.2"):
+    listener = Listener(answers=1000)
+    async with LivenessProbe(listener).awaiting("n2", "10.0.0.2"):
         await asyncio.sleep(0.2)
-    assert door.knocks > 2
+    assert listener.probes > 2
 
 
 @pytest.mark.parametrize("answers", [0, 3], ids=["from the beginning", "later"])
@@ -59,39 +59,39 @@ async def test_a_slow_node_is_waited_for() -> None:
 async def test_a_dead_node_is_named_soon(answers: int, then: Exception | None) -> None:
     began = time.monotonic()
     with pytest.raises(Unreachable, match=r"node 'n2' \(10\.0\.0\.2\) no longer answers"):
-        async with LivenessProbe(Door(answers, then)).awaiting("n2", "10.0.0.2"):
+        async with LivenessProbe(Listener(answers, then)).awaiting("n2", "10.0.0.2"):
             await asyncio.get_running_loop().create_future()
     assert time.monotonic() - began < 1
 
 
 async def test_a_node_whose_pveproxy_restarts_is_alive() -> None:
-    door = Door(then=ConnectionRefusedError())
-    async with LivenessProbe(door).awaiting("n2", "10.0.0.2"):
+    listener = Listener(then=ConnectionRefusedError())
+    async with LivenessProbe(listener).awaiting("n2", "10.0.0.2"):
         await asyncio.sleep(0.1)
-    assert door.knocks > 1
+    assert listener.probes > 1
 
 
 async def test_all_who_wait_share_the_knocks_and_the_word() -> None:
-    door, ends = Door(answers=2), []
-    knocker = LivenessProbe(door)
+    listener, ends = Listener(answers=2), []
+    probe = LivenessProbe(listener)
 
     async def wait() -> None:
         try:
-            async with knocker.awaiting("n2", "10.0.0.2"):
+            async with probe.awaiting("n2", "10.0.0.2"):
                 await asyncio.get_running_loop().create_future()
         except Unreachable:
-            ends.append(door.at_once)
+            ends.append(listener.at_once)
 
     await asyncio.wait_for(asyncio.gather(*(wait() for _ in range(50))), 5)
-    assert (len(ends), door.knocks) == (50, 3)
-    async with knocker.awaiting("n2", "10.0.0.2"):  # and nothing is left behind
+    assert (len(ends), listener.probes) == (50, 3)
+    async with probe.awaiting("n2", "10.0.0.2"):  # and nothing is left behind
         await asyncio.sleep(0)
-    assert not knocker._nodes
+    assert not probe._nodes
 
 
 async def test_a_cancelled_wait_is_no_word_about_the_node() -> None:
     async def wait() -> None:
-        async with LivenessProbe(Door()).awaiting("n2", "10.0.0.2"):
+        async with LivenessProbe(Listener()).awaiting("n2", "10.0.0.2"):
             await asyncio.get_running_loop().create_future()
 
     waiting = asyncio.create_task(wait())
@@ -103,5 +103,5 @@ async def test_a_cancelled_wait_is_no_word_about_the_node() -> None:
 
 async def test_a_deadline_of_the_work_itself_stays_one() -> None:
     with pytest.raises(TimeoutError):
-        async with LivenessProbe(Door(answers=1000)).awaiting("n2", "10.0.0.2"), asyncio.timeout(0.01):
+        async with LivenessProbe(Listener(answers=1000)).awaiting("n2", "10.0.0.2"), asyncio.timeout(0.01):
             await asyncio.get_running_loop().create_future()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.storage.bandwidth import Touched, check, rate_kib_s
+from kvorum.storage.bandwidth import UsedStorage, check, rate_kib_s
 from kvorum.storage.config import StorageConfig
 
 CLUSTER = "default=1000,clone=500"
@@ -26,23 +26,23 @@ CLUSTER = "default=1000,clone=500"
     ],
 )
 def test_the_smallest_limit_that_applies(operation: str, settings: list[str], rate: int) -> None:
-    assert rate_kib_s(operation, None, CLUSTER, [Touched(text, True) for text in settings]) == rate
+    assert rate_kib_s(operation, None, CLUSTER, [UsedStorage(text, True) for text in settings]) == rate
 
 
 def test_without_any_limit_there_is_none() -> None:
-    assert rate_kib_s("clone", None, "", [Touched("", False)]) == 0
-    assert rate_kib_s("clone", 0, "", [Touched("", False)]) == 0
+    assert rate_kib_s("clone", None, "", [UsedStorage("", False)]) == 0
+    assert rate_kib_s("clone", 0, "", [UsedStorage("", False)]) == 0
 
 
 @pytest.mark.parametrize(("asked", "rate"), [(100, 100), (499, 499), (9000, 500), (0, 500)])
 def test_everybody_may_ask_for_less_and_not_for_more(asked: int, rate: int) -> None:
-    assert rate_kib_s("clone", asked, CLUSTER, [Touched("", False)]) == rate
+    assert rate_kib_s("clone", asked, CLUSTER, [UsedStorage("", False)]) == rate
 
 
 def test_who_may_allocate_there_may_ask_for_more_or_for_no_limit() -> None:
-    assert rate_kib_s("clone", 9000, CLUSTER, [Touched("", True)]) == 9000
-    assert rate_kib_s("clone", 0, CLUSTER, [Touched("", True)]) == 0
-    mixed = [Touched("clone=100", True), Touched("clone=300", False)]
+    assert rate_kib_s("clone", 9000, CLUSTER, [UsedStorage("", True)]) == 9000
+    assert rate_kib_s("clone", 0, CLUSTER, [UsedStorage("", True)]) == 0
+    mixed = [UsedStorage("clone=100", True), UsedStorage("clone=300", False)]
     assert rate_kib_s("clone", 9000, CLUSTER, mixed) == 300
 
 

@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 import kvorum
-from kvorum.core.features import RECORD, Told, note, note_path, noted, own
+from kvorum.core.features import RECORD, Advertised, note, note_path, noted, own
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 from kvorum.store.node_versions import keep_notes, node_versions
@@ -42,7 +42,7 @@ class Cluster(MemoryStore):
         for node in nodes:
             self.told.pop(node, None)
 
-    def shown(self) -> dict[str, Told]:
+    def shown(self) -> dict[str, Advertised]:
         return {one.node: one.told for one in node_versions(self).nodes}
 
 
@@ -55,7 +55,7 @@ async def store() -> Cluster:
     return made
 
 
-def texts(store: Cluster) -> dict[str, Told]:
+def texts(store: Cluster) -> dict[str, Advertised]:
     """The notes that there are."""
     files = {node: store.read(note_path(node)) for node in NAMES}
     return {node: noted(file.text) for node, file in files.items() if file}
@@ -64,31 +64,31 @@ def texts(store: Cluster) -> dict[str, Told]:
 async def test_each_node_counts_with_what_it_publishes(store: Cluster) -> None:
     store.tell("n2", version="0.3.0", features=["x"], wait=0.1)
     store.tell("n3", **RELEASED)
-    assert store.shown() == {"n1": HERE, "n2": Told("0.3.0", ("x",)), "n3": Told("0.1.0")}
+    assert store.shown() == {"n1": HERE, "n2": Advertised("0.3.0", ("x",)), "n3": Advertised("0.1.0")}
 
 
 async def test_a_node_that_is_off_is_remembered(store: Cluster) -> None:
     store.tell("n2", version="0.3.0", features=["x"])
     store.tell("n3", **RELEASED)
     await keep_notes(store)
-    assert texts(store) == {"n1": HERE, "n2": Told("0.3.0", ("x",)), "n3": Told("0.1.0")}
+    assert texts(store) == {"n1": HERE, "n2": Advertised("0.3.0", ("x",)), "n3": Advertised("0.1.0")}
     store.switch_off("n2", "n3")
-    assert store.shown() == {"n1": HERE, "n2": Told("0.3.0", ("x",)), "n3": Told("0.1.0")}
+    assert store.shown() == {"n1": HERE, "n2": Advertised("0.3.0", ("x",)), "n3": Advertised("0.1.0")}
     assert [one.online for one in node_versions(store).nodes] == [True, False, False]
 
 
 async def test_what_a_present_node_says_counts_more_than_its_note(store: Cluster) -> None:
     """A node that was downgraded has lost its features."""
-    await store.write(note_path("n2"), note(Told("0.2.0", ("x",))))
+    await store.write(note_path("n2"), note(Advertised("0.2.0", ("x",))))
     store.tell("n2", **RELEASED)
-    assert store.shown()["n2"] == Told("0.1.0")
+    assert store.shown()["n2"] == Advertised("0.1.0")
     await keep_notes(store)
-    assert texts(store)["n2"] == Told("0.1.0")
+    assert texts(store)["n2"] == Advertised("0.1.0")
 
 
 async def test_a_record_that_can_not_be_read_tells_nothing(store: Cluster) -> None:
     store.told["n2"] = b"\xc1"
-    assert store.shown()["n2"] == Told()
+    assert store.shown()["n2"] == Advertised()
 
 
 async def test_nothing_is_written_where_nothing_is_new(store: Cluster) -> None:

@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from kvorum.store.group.corosync import CorosyncGroup
-from kvorum.store.group.datagrams import DatagramTransport, Reach
+from kvorum.store.group.datagrams import DatagramTransport, PeerAddress
 
 LOOPBACK = "127.0.0.1"
 
@@ -49,7 +49,7 @@ def introduce(one: Ear, two: Ear) -> None:
 def to(reaches: DatagramTransport) -> socket.socket:
     """A stranger's socket that sends to this node."""
     stranger = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-    reach = msgspec.msgpack.decode(reaches.reach(), type=Reach)
+    reach = msgspec.msgpack.decode(reaches.reach(), type=PeerAddress)
     stranger.connect((reach.address, reach.port))
     return stranger
 
@@ -168,7 +168,7 @@ def test_a_node_listens_at_another_address_and_tells_that_one() -> None:
         group._listen()
         assert not group.listen_at(first) and not group.listen_at("")
         assert group.listen_at(second)
-        reach = msgspec.msgpack.decode(group._datagrams.reach(), type=Reach)
+        reach = msgspec.msgpack.decode(group._datagrams.reach(), type=PeerAddress)
         assert reach.address == second
         assert group.listen_at("198.18.255.254"), (
             "not ours: nobody can send it datagrams, and all are told so"

@@ -135,7 +135,7 @@ class Time:
 
 
 @dataclass
-class Told:
+class ServerMessage:
     """A server without a socket, its clock, and what it wrote to its only reader."""
 
     server: Any
@@ -159,13 +159,13 @@ class Told:
 
 
 @pytest.fixture
-async def told(tmp_path: Path) -> AsyncIterator[Told]:
+async def told(tmp_path: Path) -> AsyncIterator[ServerMessage]:
     host = ReplicaDriver(tmp_path / "config.db", LocalGroup(1), node="n1", nodeid=1, ballot=Ballot(1, 1))
-    yield Told(server.Server(host, MembershipSource(None, "n1"), tmp_path / "store.sock"))
+    yield ServerMessage(server.Server(host, MembershipSource(None, "n1"), tmp_path / "store.sock"))
     await host._disk.close()
 
 
-def test_readers_are_told_at_once_and_what_comes_within_5_ms_of_it_in_one_piece(told: Told) -> None:
+def test_readers_are_told_at_once_and_what_comes_within_5_ms_of_it_in_one_piece(told: ServerMessage) -> None:
     first = told.change(1)
     assert told.written == []
     told.server._heard(DiskSynced(1))
@@ -185,7 +185,7 @@ def test_readers_are_told_at_once_and_what_comes_within_5_ms_of_it_in_one_piece(
     assert told.written == [first, second + third, fourth]
 
 
-def test_readers_are_told_no_sooner_than_the_disk_has_it(told: Told) -> None:
+def test_readers_are_told_no_sooner_than_the_disk_has_it(told: ServerMessage) -> None:
     first = told.change(1)
     told.server._heard(DiskSynced(1))
     second = told.change(2)
@@ -198,7 +198,7 @@ def test_readers_are_told_no_sooner_than_the_disk_has_it(told: Told) -> None:
     assert told.written == [first, second + third]
 
 
-def test_readers_wait_50_ms_for_a_slow_disk_and_no_longer(told: Told) -> None:
+def test_readers_wait_50_ms_for_a_slow_disk_and_no_longer(told: ServerMessage) -> None:
     first = told.change(1)
     told.clock.goes_to(0.049)
     assert told.written == []
@@ -212,7 +212,7 @@ def test_readers_wait_50_ms_for_a_slow_disk_and_no_longer(told: Told) -> None:
     assert told.written == [first, second]
 
 
-def test_who_asked_is_told_of_the_change_with_the_answer(told: Told) -> None:
+def test_who_asked_is_told_of_the_change_with_the_answer(told: ServerMessage) -> None:
     change, reply = told.change(1), messages.frame(messages.Reply(1, 1))
     told.reader.send(reply)
     assert told.written == [change + reply]

@@ -10,7 +10,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.sections import Section
 from kvorum.store import Membership
 from kvorum.store.memory import MemoryStore
-from kvorum.tasks.schedule import CLOCK_SET_BACK_S, MISSED_S, Looked, due
+from kvorum.tasks.schedule import CLOCK_SET_BACK_S, MISSED_S, JobState, due
 from kvorum.tasks.scheduler import LocalMemory, Scheduler, SharedMemory, shared_runs
 
 NIGHT = datetime.datetime(2026, 3, 13, 21, 0, 0).timestamp()
@@ -30,7 +30,7 @@ def test_a_job_runs_when_it_is_due_and_once() -> None:
 
 
 def test_a_missed_run_is_made_up_for_when_wanted() -> None:
-    looked = {"a": Looked(NIGHT - HOUR, "21:00")}
+    looked = {"a": JobState(NIGHT - HOUR, "21:00")}
     late = NIGHT + MISSED_S + 1
     assert due(job(), looked, "n1", late)[0] == []
     assert due(job(**{"repeat-missed": "1"}), looked, "n1", late)[0] == ["a"]
@@ -40,11 +40,11 @@ def test_nothing_new_is_remembered_between_runs() -> None:
     looked = due(job(), {}, "n1", NIGHT - HOUR)[1]
     assert due(job(), looked, "n1", NIGHT - 1)[1] == looked
     after = due(job(), looked, "n1", NIGHT + 1)[1]
-    assert after == {"a": Looked(NIGHT + 1, "21:00", NIGHT + 1)}
+    assert after == {"a": JobState(NIGHT + 1, "21:00", NIGHT + 1)}
 
 
 def test_another_nodes_clock_starts_no_run_twice_and_one_set_back_keeps_none_from_running() -> None:
-    ran = {"a": Looked(NIGHT + 1, "21:00", NIGHT + 1)}
+    ran = {"a": JobState(NIGHT + 1, "21:00", NIGHT + 1)}
     assert due(job(), ran, "n2", NIGHT - 2)[1] == ran
     assert due(job(), ran, "n2", NIGHT + 1)[0] == []
     early = due(job(), ran, "n1", NIGHT - CLOCK_SET_BACK_S - HOUR)[1]
@@ -52,11 +52,11 @@ def test_another_nodes_clock_starts_no_run_twice_and_one_set_back_keeps_none_fro
 
 
 def test_what_does_not_run() -> None:
-    looked = {"a": Looked(NIGHT - HOUR, "21:00")}
+    looked = {"a": JobState(NIGHT - HOUR, "21:00")}
     assert due(job(enabled="0"), looked, "n1", NIGHT)[0] == []
     assert due(job(node="n2"), looked, "n1", NIGHT)[0] == []
     assert due(job(schedule="now and then"), looked, "n1", NIGHT)[0] == []
-    other = {"a": Looked(NIGHT - HOUR, "20:30")}
+    other = {"a": JobState(NIGHT - HOUR, "20:30")}
     assert due(job(), other, "n1", NIGHT + 1)[0] == [], "another schedule begins anew"
 
 

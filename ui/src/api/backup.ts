@@ -64,8 +64,8 @@ async function backupsIn(vmid: number, { node, storage }: Place): Promise<Backup
 }
 
 /** Backs a guest up. Returns the UPID of the task. */
-export const backUp = (node: string, vmid: number, wish: Parameters): Promise<string> =>
-  call<string>("POST", `${nodePath(node)}/vzdump`, { vmid, compress: "zstd", ...wish }).finally(() => void refreshAll());
+export const backUp = (node: string, vmid: number, wanted: Parameters): Promise<string> =>
+  call<string>("POST", `${nodePath(node)}/vzdump`, { vmid, compress: "zstd", ...wanted }).finally(() => void refreshAll());
 
 /** Restores a backup as a test VM, starts it and removes it. Returns the UPID of the task. */
 export const testBackup = (node: string, volume: string): Promise<string> =>

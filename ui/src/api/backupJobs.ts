@@ -30,8 +30,8 @@ export const usePools = () => useLive<{ poolid: string }[]>(["pools"], "/pools",
 
 export const jobPath = (id: string): string => `${PATH}/${encodeURIComponent(id)}`;
 
-export const addJob = (wish: Parameters) => change("POST", PATH, wish);
-export const changeJob = (id: string, wish: Parameters) => change("PUT", jobPath(id), wish);
+export const addJob = (wanted: Parameters) => change("POST", PATH, wanted);
+export const changeJob = (id: string, wanted: Parameters) => change("PUT", jobPath(id), wanted);
 export const removeJob = (id: string) => change("DELETE", jobPath(id));
 
 /** Runs a job on these nodes now. Returns the UPIDs of the tasks. Nodes without VMs of the job have none. */
@@ -41,7 +41,7 @@ export async function runJob(nodes: readonly string[], options: Parameters): Pro
   return answers.filter((answer) => answer.startsWith("UPID:"));
 }
 
-async function change(verb: "POST" | "PUT" | "DELETE", path: string, wish: Parameters = {}): Promise<void> {
-  await call<null>(verb, path, wish);
+async function change(verb: "POST" | "PUT" | "DELETE", path: string, wanted: Parameters = {}): Promise<void> {
+  await call<null>(verb, path, wanted);
   void refreshAll();
 }

@@ -107,8 +107,8 @@ export async function growDisk(node: string, vmid: number, disk: string, size: s
 }
 
 /** Moves a disk to another storage, even while the guest runs. `delete` removes the old volume. */
-export async function moveDisk(node: string, vmid: number, disk: string, wish: Settings): Promise<string> {
-  return changed("POST", `${guestPath(node, vmid)}/move_disk`, { disk, ...wish });
+export async function moveDisk(node: string, vmid: number, disk: string, wanted: Settings): Promise<string> {
+  return changed("POST", `${guestPath(node, vmid)}/move_disk`, { disk, ...wanted });
 }
 
 /** Returns the cloud-init settings: those on the drive, and those that apply when the drive is regenerated. */
@@ -128,16 +128,16 @@ export async function destroyGuest(node: string, vmid: number): Promise<string> 
   return changed("DELETE", guestPath(node, vmid));
 }
 
-export async function cloneGuest(node: string, vmid: number, wish: Settings): Promise<string> {
-  return changed("POST", `${guestPath(node, vmid)}/clone`, wish);
+export async function cloneGuest(node: string, vmid: number, wanted: Settings): Promise<string> {
+  return changed("POST", `${guestPath(node, vmid)}/clone`, wanted);
 }
 
 export async function makeTemplate(node: string, vmid: number): Promise<string> {
   return changed("POST", `${guestPath(node, vmid)}/template`);
 }
 
-export async function takeSnapshot(node: string, vmid: number, wish: Settings): Promise<string> {
-  return changed("POST", `${guestPath(node, vmid)}/snapshot`, wish);
+export async function takeSnapshot(node: string, vmid: number, wanted: Settings): Promise<string> {
+  return changed("POST", `${guestPath(node, vmid)}/snapshot`, wanted);
 }
 
 export async function rollBack(node: string, vmid: number, name: string, start: boolean): Promise<string> {

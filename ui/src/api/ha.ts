@@ -122,22 +122,22 @@ export const useHaResources = () =>
 export const useHaRules = () => useLive<HaRule[]>(["ha", "rules"], "/cluster/ha/rules");
 
 /** Has HA manage a guest; what limits HA for it, a sentence each. */
-export async function addResource(sid: string, wish: Parameters): Promise<readonly string[]> {
-  const answer = await change<{ warnings: string[] } | null>("POST", "/cluster/ha/resources", { sid, ...wish });
+export async function addResource(sid: string, wanted: Parameters): Promise<readonly string[]> {
+  const answer = await change<{ warnings: string[] } | null>("POST", "/cluster/ha/resources", { sid, ...wanted });
   return answer?.warnings ?? [];
 }
 
-export const changeResource = (sid: string, wish: Parameters): Promise<null> => change("PUT", resourcePath(sid), wish);
+export const changeResource = (sid: string, wanted: Parameters): Promise<null> => change("PUT", resourcePath(sid), wanted);
 /** Says that a lost node is off. */
 export const confirmOff = (node: string): Promise<null> => change("POST", "/kvorum/cluster/ha/fence-confirm", { node });
 export const removeResource = (sid: string): Promise<null> => change("DELETE", resourcePath(sid));
 
-export const addRule = (rule: string, wish: Parameters): Promise<null> => change("POST", "/cluster/ha/rules", { rule, ...wish });
-export const changeRule = (rule: string, wish: Parameters): Promise<null> => change("PUT", rulePath(rule), wish);
+export const addRule = (rule: string, wanted: Parameters): Promise<null> => change("POST", "/cluster/ha/rules", { rule, ...wanted });
+export const changeRule = (rule: string, wanted: Parameters): Promise<null> => change("PUT", rulePath(rule), wanted);
 export const removeRule = (rule: string): Promise<null> => change("DELETE", rulePath(rule));
 
-async function change<T>(verb: Verb, path: string, wish: Parameters = {}): Promise<T> {
-  const answer = await call<T>(verb, path, wish);
+async function change<T>(verb: Verb, path: string, wanted: Parameters = {}): Promise<T> {
+  const answer = await call<T>(verb, path, wanted);
   void refreshAll();
   return answer;
 }

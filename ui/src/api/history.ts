@@ -30,8 +30,8 @@ export function useHistory({ nodes, offline = [], vmid }: Whose, count: number, 
   const asked = useQuery({
     queryKey: ["history", vmid ?? "", nodes.join(), count, failed],
     queryFn: async () => {
-      const wish = { vmid, limit: count, source: "all", errors: failed ? 1 : undefined };
-      const answers = await Promise.allSettled(nodes.map((node) => call<TaskRow[]>("GET", `${nodePath(node)}/tasks`, wish)));
+      const wanted = { vmid, limit: count, source: "all", errors: failed ? 1 : undefined };
+      const answers = await Promise.allSettled(nodes.map((node) => call<TaskRow[]>("GET", `${nodePath(node)}/tasks`, wanted)));
       const told = answers.flatMap((answer) => (answer.status === "fulfilled" ? [answer.value] : []));
       const refused = answers.find((answer) => answer.status === "rejected");
       if (told.length === 0 && refused) throw refused.reason as Error;

@@ -26,7 +26,7 @@ export interface SyncJob {
 export const useSyncJobs = () =>
   useQuery({ queryKey: ["realm-sync"], queryFn: () => call<SyncJob[]>("GET", JOBS), refetchInterval: RUNS_MS });
 
-export const addSyncJob = (id: string, wish: Parameters): Promise<void> => change("POST", id, wish);
+export const addSyncJob = (id: string, wanted: Parameters): Promise<void> => change("POST", id, wanted);
 export const switchSyncJob = ({ id, realm, schedule, enabled }: SyncJob): Promise<void> =>
   change("PUT", id, { realm, schedule, enabled: enabled ? 0 : 1 });
 export const removeSyncJob = (id: string): Promise<void> => change("DELETE", id, {});
@@ -42,7 +42,7 @@ export function syncNow(job: SyncJob, dry: boolean): Promise<string> {
   });
 }
 
-async function change(verb: "POST" | "PUT" | "DELETE", id: string, wish: Parameters): Promise<void> {
-  await call<unknown>(verb, `${JOBS}/${encodeURIComponent(id)}`, wish);
+async function change(verb: "POST" | "PUT" | "DELETE", id: string, wanted: Parameters): Promise<void> {
+  await call<unknown>(verb, `${JOBS}/${encodeURIComponent(id)}`, wanted);
   void refreshAll();
 }

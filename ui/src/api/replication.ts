@@ -64,15 +64,15 @@ export const useReplication = (node: string, guest: number) =>
     refetchInterval: STATUS_MS,
   });
 
-export const addJob = (id: string, target: string, wish: Parameters): Promise<null> =>
-  change("POST", "/cluster/replication", { id, target, type: "local", ...wish });
+export const addJob = (id: string, target: string, wanted: Parameters): Promise<null> =>
+  change("POST", "/cluster/replication", { id, target, type: "local", ...wanted });
 export const switchJob = (id: string, on: boolean): Promise<null> => change("PUT", jobPath(id), { disable: on ? 0 : 1 });
 export const removeJob = (id: string): Promise<null> => change("DELETE", jobPath(id), {});
 export const runJob = (node: string, id: string): Promise<null> =>
   change("POST", `/nodes/${encodeURIComponent(node)}/replication/${encodeURIComponent(id)}/schedule_now`, {});
 
-async function change(verb: "POST" | "PUT" | "DELETE", path: string, wish: Parameters): Promise<null> {
-  await call<unknown>(verb, path, wish);
+async function change(verb: "POST" | "PUT" | "DELETE", path: string, wanted: Parameters): Promise<null> {
+  await call<unknown>(verb, path, wanted);
   void refreshAll();
   return null;
 }

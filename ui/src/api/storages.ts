@@ -22,8 +22,8 @@ export interface StorageEntry {
 export const useStorageEntries = () =>
   useQuery({ queryKey: ["storage entries"], queryFn: () => call<StorageEntry[]>("GET", "/storage") });
 
-export async function addStorage(wish: Parameters): Promise<void> {
-  await call<unknown>("POST", "/storage", wish);
+export async function addStorage(wanted: Parameters): Promise<void> {
+  await call<unknown>("POST", "/storage", wanted);
   void refreshAll();
 }
 

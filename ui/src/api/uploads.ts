@@ -17,7 +17,7 @@ export interface Upload {
   failure?: string;
 }
 
-export interface FileWish {
+export interface FileForm {
   content: string;
   name: string;
   file: File;
@@ -43,11 +43,11 @@ export function useUploads(): readonly Upload[] {
 }
 
 /** Starts an upload. `onTask` gets the UPID of the task that stores the file. */
-export function beginUpload(node: string, storage: string, wish: FileWish, onTask: (upid: string) => void): void {
+export function beginUpload(node: string, storage: string, chosen: FileForm, onTask: (upid: string) => void): void {
   const id = ++number;
   const form = new FormData();
-  for (const [name, value] of Object.entries({ content: wish.content, ...wish.more })) form.append(name, value);
-  form.append("filename", wish.file, wish.name); // last, because the server needs the other fields first
+  for (const [name, value] of Object.entries({ content: chosen.content, ...chosen.more })) form.append(name, value);
+  form.append("filename", chosen.file, chosen.name); // last, because the server needs the other fields first
   const request = new XMLHttpRequest(); // because fetch reports no progress
   request.open("POST", `/api2/json${nodePath(node)}/storage/${encodeURIComponent(storage)}/upload`);
   for (const [name, value] of Object.entries(csrfHeaders())) request.setRequestHeader(name, value);
@@ -66,8 +66,8 @@ export function beginUpload(node: string, storage: string, wish: FileWish, onTas
     watchLeaving();
   };
   running.set(id, request);
-  repeats.set(id, () => beginUpload(node, storage, wish, onTask));
-  become([...uploads, { id, node, storage, name: wish.name, share: 0 }]);
+  repeats.set(id, () => beginUpload(node, storage, chosen, onTask));
+  become([...uploads, { id, node, storage, name: chosen.name, share: 0 }]);
   watchLeaving();
   request.send(form);
 }

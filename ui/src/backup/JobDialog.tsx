@@ -33,9 +33,9 @@ export function JobDialog({ cluster, job, onClose }: Props) {
   const set = (part: Partial<JobForm>) => setForm({ ...form, ...part });
   const submit = () =>
     attempt(async () => {
-      const wish = printJob(form, before);
-      if (!job) await addJob(id === "" ? wish : { ...wish, id });
-      else if (Object.keys(wish).length > 0) await guarded((digest) => changeJob(job.id, { ...wish, digest }));
+      const wanted = printJob(form, before);
+      if (!job) await addJob(id === "" ? wanted : { ...wanted, id });
+      else if (Object.keys(wanted).length > 0) await guarded((digest) => changeJob(job.id, { ...wanted, digest }));
       onClose();
     });
   const of = (name: string) => ({

@@ -140,10 +140,10 @@ function field({ name, title, value, error, onChange }: FieldProps, t: Dictionar
 
 function AddressFields({ value, error, onChange }: Pick<FieldProps, "value" | "error" | "onChange">) {
   const t = useText();
-  const [wish, setWish] = useState(readAddresses(value));
-  const set = (part: Partial<typeof wish>) => {
-    const next = { ...wish, ...part };
-    setWish(next);
+  const [wanted, setForm] = useState(readAddresses(value));
+  const set = (part: Partial<typeof wanted>) => {
+    const next = { ...wanted, ...part };
+    setForm(next);
     onChange(printAddresses(next));
   };
   const { ways } = t.cloudinit;
@@ -153,28 +153,28 @@ function AddressFields({ value, error, onChange }: Pick<FieldProps, "value" | "e
       <SelectField
         id="how4"
         label="IPv4"
-        value={wish.how4}
+        value={wanted.how4}
         options={options(["none", "dhcp", "static"])}
-        onChange={(how) => set({ how4: how as typeof wish.how4 })}
+        onChange={(how) => set({ how4: how as typeof wanted.how4 })}
         error={error}
       />
-      {wish.how4 === "static" && (
+      {wanted.how4 === "static" && (
         <div className="kv-pair">
-          <Field id="ip" label={t.network.cidr} value={wish.ip} onChange={(ip) => set({ ip })} hint={t.network.cidrHint} />
-          <Field id="gw" label={t.network.gateway} value={wish.gw} onChange={(gw) => set({ gw })} />
+          <Field id="ip" label={t.network.cidr} value={wanted.ip} onChange={(ip) => set({ ip })} hint={t.network.cidrHint} />
+          <Field id="gw" label={t.network.gateway} value={wanted.gw} onChange={(gw) => set({ gw })} />
         </div>
       )}
       <SelectField
         id="how6"
         label="IPv6"
-        value={wish.how6}
+        value={wanted.how6}
         options={options(["none", "dhcp", "auto", "static"])}
-        onChange={(how) => set({ how6: how as typeof wish.how6 })}
+        onChange={(how) => set({ how6: how as typeof wanted.how6 })}
       />
-      {wish.how6 === "static" && (
+      {wanted.how6 === "static" && (
         <div className="kv-pair">
-          <Field id="ip6" label={t.network.cidr6} value={wish.ip6} onChange={(ip6) => set({ ip6 })} />
-          <Field id="gw6" label={t.network.gateway6} value={wish.gw6} onChange={(gw6) => set({ gw6 })} />
+          <Field id="ip6" label={t.network.cidr6} value={wanted.ip6} onChange={(ip6) => set({ ip6 })} />
+          <Field id="gw6" label={t.network.gateway6} value={wanted.gw6} onChange={(gw6) => set({ gw6 })} />
         </div>
       )}
     </>

@@ -1,7 +1,7 @@
 /** The fields of one step of the wizard. */
 
 import { Button } from "@patternfly/react-core";
-import { firstDisk, type DiskWish } from "../hardware/disk";
+import { firstDisk, type DiskForm } from "../hardware/disk";
 import { CdFields, DiskFields, ImportField } from "../hardware/drives";
 import { CpuFields, MemoryFields, NicFields, NO_NIC } from "../hardware/fields";
 import { useText } from "../i18n/text";
@@ -104,7 +104,7 @@ function Disks({ draft, errors, onChange }: Pick<Props, "draft" | "errors" | "on
   const t = useText();
   const { disks } = draft;
   const bus = busOf(draft);
-  const change = (number: number, next: DiskWish) =>
+  const change = (number: number, next: DiskForm) =>
     onChange({ ...draft, disks: disks.map((each, index) => (index === number ? next : each)) });
   return (
     <>

@@ -2,9 +2,9 @@
 
 import type { Settings } from "../api/guest";
 import { printNic, type Nic } from "../guest/properties";
-import type { DiskWish } from "../hardware/disk";
-import type { CdWish } from "../hardware/drives";
-import type { CpuWish } from "../hardware/fields";
+import type { DiskForm } from "../hardware/disk";
+import type { CdForm } from "../hardware/drives";
+import type { CpuForm } from "../hardware/fields";
 
 /** Windows 11 can only be installed with UEFI, a TPM 2.0, 4 GiB of memory and a disk of 64 GB. */
 export const WINDOWS_11 = "win11";
@@ -22,13 +22,13 @@ export interface Draft {
   name: string;
   onboot: boolean;
   ostype: string;
-  cd: CdWish;
+  cd: CdForm;
   /** The CD with drivers for Windows. */
-  drivers: CdWish;
+  drivers: CdForm;
   agent: boolean;
   serial: boolean;
-  disks: DiskWish[];
-  cpu: CpuWish;
+  disks: DiskForm[];
+  cpu: CpuForm;
   memory: string;
   balloon: string;
   nic: Nic | undefined;
@@ -41,7 +41,7 @@ export const busOf = ({ ostype, drivers }: Draft): "sata" | "scsi" => (needsDriv
  * Returns the API's parameters. The server chooses the boot order, which then also includes disks and images that are added
  * later. The wizard sets it only if an empty disk comes before an imported one, so that the guest boots from the latter.
  */
-export function settingsOf(draft: Draft, printDisk: (disk: DiskWish) => string, printCd: (cd: CdWish) => string): Settings {
+export function settingsOf(draft: Draft, printDisk: (disk: DiskForm) => string, printCd: (cd: CdForm) => string): Settings {
   const bus = busOf(draft);
   const disks = Object.fromEntries(draft.disks.map((disk, number) => [`${bus}${number}`, printDisk(disk)]));
   const imported = draft.disks.findIndex(({ image }) => image);
@@ -70,7 +70,7 @@ export function settingsOf(draft: Draft, printDisk: (disk: DiskWish) => string, 
 }
 
 /** UEFI with Secure Boot keys, and a TPM. Their volumes are on the storage of the first disk. */
-function uefi(disk: DiskWish | undefined): Settings {
+function uefi(disk: DiskForm | undefined): Settings {
   const format = disk?.format ? `,format=${disk.format}` : "";
   return {
     bios: "ovmf",
@@ -89,7 +89,7 @@ export function withSystem(draft: Draft, ostype: string): Draft {
 }
 
 /** Returns the draft with other drivers, and a matching network card. */
-export const withDrivers = (draft: Draft, drivers: CdWish): Draft => withCard({ ...draft, drivers });
+export const withDrivers = (draft: Draft, drivers: CdForm): Draft => withCard({ ...draft, drivers });
 
 function withCard(draft: Draft): Draft {
   const [present, fitting] = busOf(draft) === "sata" ? ["virtio", "e1000"] : ["e1000", "virtio"];

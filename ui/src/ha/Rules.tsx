@@ -82,10 +82,10 @@ function RuleDialog({ cluster, managed, rule, onClose }: DialogProps) {
   const set = (change: Partial<RuleForm>) => setForm({ ...form, ...change });
   const submit = () =>
     attempt(async () => {
-      const wish = printRule(form, before);
-      if (!before) await addRule(form.name, wish);
-      else if (Object.keys(wish).length > 1) {
-        await guarded((digest) => changeRule(form.name, { ...wish, digest }));
+      const wanted = printRule(form, before);
+      if (!before) await addRule(form.name, wanted);
+      else if (Object.keys(wanted).length > 1) {
+        await guarded((digest) => changeRule(form.name, { ...wanted, digest }));
       }
       onClose();
     });

@@ -55,19 +55,19 @@ export function ResourceDialog({ onRemove, onClose, ...opened }: ResourceProps) 
   const guarded = useDigest(managed && resourcePath(managed.sid));
   const submit = () =>
     attempt(async () => {
-      const wish = {
+      const wanted = {
         state: request === managed?.request ? undefined : request,
         max_restart: maxRestart === String(managed?.maxRestart) ? undefined : maxRestart,
         max_relocate: maxRelocate === String(managed?.maxRelocate) ? undefined : maxRelocate,
         comment: comment === (managed?.comment ?? "") ? undefined : comment,
       };
       if (managed) {
-        if (Object.values(wish).some((value) => value !== undefined)) {
-          await guarded((digest) => changeResource(sid, { ...wish, digest }));
+        if (Object.values(wanted).some((value) => value !== undefined)) {
+          await guarded((digest) => changeResource(sid, { ...wanted, digest }));
         }
         onClose();
       } else {
-        const told = await addResource(sid, wish);
+        const told = await addResource(sid, wanted);
         if (told.length === 0) onClose();
         setWarnings(told);
       }

@@ -68,9 +68,9 @@ function SettingsDialog({ guest, now, onClose, title, settings, task = false, re
   const { errors, attempt, ...state } = useAttempt(...fields);
   const submit = () =>
     attempt(async () => {
-      const wish = { ...settings(), digest: now.digest };
-      if (task) follow(await setDevices(guest.node, guest.vmid, wish));
-      else if (Object.entries(wish).some(([key, value]) => key !== "digest" && value !== undefined)) await setOptions(guest.node, guest.vmid, wish);
+      const changes = { ...settings(), digest: now.digest };
+      if (task) follow(await setDevices(guest.node, guest.vmid, changes));
+      else if (Object.entries(changes).some(([key, value]) => key !== "digest" && value !== undefined)) await setOptions(guest.node, guest.vmid, changes);
       onClose();
     });
   return (

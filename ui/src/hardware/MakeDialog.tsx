@@ -41,7 +41,7 @@ export function MakeDialog({ guest, rows, what, onClose }: Props) {
   const source = path.trim() === "" ? volume : path.trim();
   const own = formatOn(storage, useStorages(guest.node).data);
   const format = own === "" ? "" : `,format=${own}`;
-  const wishes: Record<Made, () => Settings> = {
+  const settingsBy: Record<Made, () => Settings> = {
     efi: () => ({ [key]: `${storage}:1,efitype=4m${keys ? ",pre-enrolled-keys=1" : ""}${format}` }),
     tpm: () => ({ [key]: `${storage}:1,version=v2.0` }),
     rng: () => ({ [key]: "source=/dev/urandom,max_bytes=1024,period=1000" }),
@@ -51,7 +51,7 @@ export function MakeDialog({ guest, rows, what, onClose }: Props) {
   const ready = what === "rng" || (storage !== "" && (what !== "import" || source !== ""));
   const submit = () =>
     attempt(async () => {
-      follow(await setDevices(guest.node, guest.vmid, { ...wishes[what](), digest: settings.digest }));
+      follow(await setDevices(guest.node, guest.vmid, { ...settingsBy[what](), digest: settings.digest }));
       onClose();
     });
   return (

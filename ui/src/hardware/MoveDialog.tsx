@@ -34,8 +34,8 @@ function Move({ guest, disk, onClose }: Of) {
   const { errors, attempt, ...state } = useAttempt("storage", "format");
   const submit = () =>
     attempt(async () => {
-      const wish = { storage, format: format === "" ? undefined : format, delete: goes ? 1 : undefined };
-      follow(await moveDisk(guest.node, guest.vmid, disk, wish));
+      const wanted = { storage, format: format === "" ? undefined : format, delete: goes ? 1 : undefined };
+      follow(await moveDisk(guest.node, guest.vmid, disk, wanted));
       onClose();
     });
   return (

@@ -12,7 +12,7 @@ export function formatOn(storage: string, rows: readonly StorageRow[] | undefine
   return type !== undefined && OF_FILES.has(type) ? "qcow2" : "";
 }
 
-export interface DiskWish {
+export interface DiskForm {
   /** The present volume; empty for a new disk. */
   file: string;
   storage: string;
@@ -23,15 +23,15 @@ export interface DiskWish {
   options: Record<string, string | undefined>;
 }
 
-export const firstDisk: DiskWish = { file: "", storage: "", gib: "32", format: "", options: { discard: "on", ssd: "1" } };
+export const firstDisk: DiskForm = { file: "", storage: "", gib: "32", format: "", options: { discard: "on", ssd: "1" } };
 
-export function readDisk(text: string): DiskWish {
+export function readDisk(text: string): DiskForm {
   const { file = "", ...options } = readProperties(text, "file");
   return { file, storage: "", gib: "", format: "", options };
 }
 
 /** Returns the setting of a disk. For a new one, it is `STORAGE:GIB,…`. */
-export function diskValue({ file, storage, gib, image, format, options }: DiskWish): string {
+export function diskValue({ file, storage, gib, image, format, options }: DiskForm): string {
   const made = image ? { file: `${storage}:0`, "import-from": image } : { file: `${storage}:${gib}` };
   return printProperties({ ...(file === "" ? made : { file }), format, ...options }, "file");
 }

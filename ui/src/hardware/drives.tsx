@@ -6,7 +6,7 @@ import { useLanguage } from "../i18n/text";
 import { bytes } from "../i18n/units";
 import { CheckField, plain, SelectField, type Option } from "../shell/fields";
 import { Field } from "../shell/form";
-import { formatOn, holding, type DiskWish } from "./disk";
+import { formatOn, holding, type DiskForm } from "./disk";
 
 export const BUSES: readonly Option[] = [
   { value: "scsi", label: "SCSI" },
@@ -19,8 +19,8 @@ export const FORMATS = ["qcow2", "raw", "vmdk"];
 
 interface DiskProps {
   node: string;
-  disk: DiskWish;
-  onChange: (disk: DiskWish) => void;
+  disk: DiskForm;
+  onChange: (disk: DiskForm) => void;
   isNew: boolean;
   error?: string | undefined;
   /** A prefix for the ids of the fields, if there are several disks. */
@@ -122,17 +122,17 @@ export function StorageField({ id, node, content, value, onChange, optional, lab
   );
 }
 
-export interface CdWish {
+export interface CdForm {
   storage: string;
   volume: string;
 }
 
-export function firstCd(file: string): CdWish {
+export function firstCd(file: string): CdForm {
   const [storage = "", name] = file.split(":");
   return name === undefined ? { storage: "", volume: "" } : { storage, volume: file };
 }
 
-export function cdValue({ volume }: CdWish): string {
+export function cdValue({ volume }: CdForm): string {
   return `${volume === "" ? "none" : volume},media=cdrom`;
 }
 
@@ -142,8 +142,8 @@ interface CdProps {
   prefix?: string;
   label?: string;
   hint?: string;
-  cd: CdWish;
-  onChange: (cd: CdWish) => void;
+  cd: CdForm;
+  onChange: (cd: CdForm) => void;
   error?: string | undefined;
 }
 

@@ -41,7 +41,7 @@ export function memorySettings(memory: string, balloon: string, settings: Values
   return "balloon" in settings ? { memory, delete: "balloon" } : { memory };
 }
 
-export interface CpuWish {
+export interface CpuForm {
   sockets: string;
   cores: string;
   type: string;
@@ -50,15 +50,15 @@ export interface CpuWish {
 
 interface CpuProps {
   node: string;
-  cpu: CpuWish;
-  onChange: (cpu: CpuWish) => void;
+  cpu: CpuForm;
+  onChange: (cpu: CpuForm) => void;
   errors: Errors;
 }
 
 export function CpuFields({ node, cpu, onChange, errors }: CpuProps) {
   const t = useText();
   const models = useCpuModels(node).data ?? [];
-  const set = (part: Partial<CpuWish>) => onChange({ ...cpu, ...part });
+  const set = (part: Partial<CpuForm>) => onChange({ ...cpu, ...part });
   return (
     <>
       <div className="kv-pair">
@@ -89,7 +89,7 @@ export function CpuFields({ node, cpu, onChange, errors }: CpuProps) {
 const STANDARD: Readonly<Record<string, string>> = { sockets: "1", cores: "1" };
 
 /** Returns the changes to `settings` for these processors. */
-export function cpuSettings({ sockets, cores, type, limit }: CpuWish, settings: Values): Settings {
+export function cpuSettings({ sockets, cores, type, limit }: CpuForm, settings: Values): Settings {
   const given = { sockets, cores, cpu: type, cpulimit: limit };
   const kept = Object.entries(given).filter(([key, value]) => value !== "" && value !== (settings[key] ?? STANDARD[key]));
   const gone = Object.entries(given).flatMap(([key, value]) => (value === "" && key in settings ? [key] : []));

@@ -7,7 +7,7 @@ import { Dialog } from "../shell/Dialog";
 import { CheckField, plain, SelectField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
 import type { Holds } from "../shell/reading";
-import { BOND_MODES, creation, edit, firstWish, HASHES, wishOf, type Made, type Wish } from "./model";
+import { BOND_MODES, creation, edit, firstForm, HASHES, formOf, type Made, type InterfaceForm } from "./model";
 
 interface Props {
   node: string;
@@ -20,18 +20,18 @@ interface Props {
 export function InterfaceDialog({ node, rows, wanted, onClose }: Props) {
   const t = useText();
   const row = typeof wanted === "string" ? undefined : wanted;
-  const [wish, setWish] = useState<Wish>(() => (typeof wanted === "string" ? firstWish(wanted, rows) : wishOf(wanted)));
-  const set = (part: Partial<Wish>) => setWish({ ...wish, ...part });
-  const { errors, attempt, ...state } = useAttempt(...Object.keys(wish));
-  const typeName = (t.network.types as Record<string, string>)[wish.type] ?? wish.type;
+  const [form, setForm] = useState<InterfaceForm>(() => (typeof wanted === "string" ? firstForm(wanted, rows) : formOf(wanted)));
+  const set = (part: Partial<InterfaceForm>) => setForm({ ...form, ...part });
+  const { errors, attempt, ...state } = useAttempt(...Object.keys(form));
+  const typeName = (t.network.types as Record<string, string>)[form.type] ?? form.type;
   const submit = () =>
     attempt(async () => {
-      if (row) await changeInterface(node, row.iface, edit(wish, row));
-      else await makeInterface(node, creation(wish));
+      if (row) await changeInterface(node, row.iface, edit(form, row));
+      else await makeInterface(node, creation(form));
       onClose();
     });
-  const text = (key: keyof Wish, label: string, more: { hint?: string; holds?: Holds; placeholder?: string } = {}) => (
-    <Field id={key} label={label} value={String(wish[key])} onChange={(value) => set({ [key]: value })} error={errors[key]} {...more} />
+  const text = (key: keyof InterfaceForm, label: string, more: { hint?: string; holds?: Holds; placeholder?: string } = {}) => (
+    <Field id={key} label={label} value={String(form[key])} onChange={(value) => set({ [key]: value })} error={errors[key]} {...more} />
   );
   const names = t.network;
   return (
@@ -39,25 +39,25 @@ export function InterfaceDialog({ node, rows, wanted, onClose }: Props) {
       title={row ? names.editOf(row.iface) : names.createOf(typeName)}
       attempt={state}
       submit={row ? t.hardware.save : names.create}
-      ready={wish.iface.trim() !== ""}
+      ready={form.iface.trim() !== ""}
       large
       onSubmit={() => void submit()}
       onClose={onClose}
     >
-      {!row && text("iface", names.name, { hint: names.nameHints[wish.type as Made] })}
-      {wish.type === "vlan" && (
+      {!row && text("iface", names.name, { hint: names.nameHints[form.type as Made] })}
+      {form.type === "vlan" && (
         <div className="kv-pair">
           {text("vlan-raw-device", names.raw, { placeholder: names.fromName })}
           {text("vlan-id", names.tag, { holds: "whole", placeholder: names.fromName })}
         </div>
       )}
-      {wish.type === "bond" && (
+      {form.type === "bond" && (
         <>
           {text("slaves", names.slaves)}
           <SelectField
             id="bond_mode"
             label={names.mode}
-            value={wish.bond_mode}
+            value={form.bond_mode}
             options={plain(BOND_MODES)}
             onChange={(bond_mode) => set({ bond_mode })}
             error={errors.bond_mode}
@@ -67,7 +67,7 @@ export function InterfaceDialog({ node, rows, wanted, onClose }: Props) {
             <SelectField
               id="bond_xmit_hash_policy"
               label={names.hash}
-              value={wish.bond_xmit_hash_policy}
+              value={form.bond_xmit_hash_policy}
               options={[{ value: "", label: names.standard }, ...plain(HASHES)]}
               onChange={(bond_xmit_hash_policy) => set({ bond_xmit_hash_policy })}
               error={errors.bond_xmit_hash_policy}
@@ -83,24 +83,24 @@ export function InterfaceDialog({ node, rows, wanted, onClose }: Props) {
         {text("cidr6", names.cidr6)}
         {text("gateway6", names.gateway6)}
       </div>
-      {wish.type === "bridge" && (
+      {form.type === "bridge" && (
         <>
           {text("bridge_ports", names.ports, { hint: names.portsHint })}
           <CheckField
             id="bridge_vlan_aware"
             label={names.vlanAware}
             description={names.vlanAwareText}
-            checked={wish.bridge_vlan_aware}
-            onChange={(bridge_vlan_aware) => set({ bridge_vlan_aware, bridge_vids: bridge_vlan_aware ? wish.bridge_vids : "" })}
+            checked={form.bridge_vlan_aware}
+            onChange={(bridge_vlan_aware) => set({ bridge_vlan_aware, bridge_vids: bridge_vlan_aware ? form.bridge_vids : "" })}
           />
-          {wish.bridge_vlan_aware && text("bridge_vids", names.vids, { hint: names.vidsHint })}
+          {form.bridge_vlan_aware && text("bridge_vids", names.vids, { hint: names.vidsHint })}
         </>
       )}
       <div className="kv-pair">
         {text("mtu", names.mtu, { holds: "whole", placeholder: "1500" })}
         {text("comments", names.comments)}
       </div>
-      <CheckField id="autostart" label={names.autostart} checked={wish.autostart} onChange={(autostart) => set({ autostart })} />
+      <CheckField id="autostart" label={names.autostart} checked={form.autostart} onChange={(autostart) => set({ autostart })} />
     </Dialog>
   );
 }

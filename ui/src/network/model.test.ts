@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 import type { InterfaceRow } from "../api/network";
-import { addressesOf, creation, diffLines, edit, firstWish, madeOf, wishOf } from "./model";
+import { addressesOf, creation, diffLines, edit, firstForm, madeOf, formOf } from "./model";
 
 const BRIDGE: InterfaceRow = {
   iface: "vmbr0",
@@ -15,9 +15,9 @@ const BRIDGE: InterfaceRow = {
 
 describe("a new interface", () => {
   it("has a free name and starts with the node", () => {
-    const wish = firstWish("bridge", [BRIDGE]);
-    expect([wish.iface, wish.autostart]).toEqual(["vmbr1", true]);
-    expect(creation({ ...wish, cidr: " 192.0.2.9/24 ", bridge_ports: "eno2, eno3" })).toEqual({
+    const form = firstForm("bridge", [BRIDGE]);
+    expect([form.iface, form.autostart]).toEqual(["vmbr1", true]);
+    expect(creation({ ...form, cidr: " 192.0.2.9/24 ", bridge_ports: "eno2, eno3" })).toEqual({
       iface: "vmbr1",
       type: "bridge",
       autostart: 1,
@@ -27,9 +27,9 @@ describe("a new interface", () => {
   });
 
   it("sends nothing that its kind does not have", () => {
-    const vlan = { ...firstWish("vlan", []), iface: "vmbr0.5", bridge_ports: "eno1", slaves: "eno2" };
+    const vlan = { ...firstForm("vlan", []), iface: "vmbr0.5", bridge_ports: "eno1", slaves: "eno2" };
     expect(creation(vlan)).toEqual({ iface: "vmbr0.5", type: "vlan", autostart: 1 });
-    expect(creation({ ...firstWish("bond", []), slaves: "eno1 eno2" })).toEqual({
+    expect(creation({ ...firstForm("bond", []), slaves: "eno1 eno2" })).toEqual({
       iface: "bond0",
       type: "bond",
       autostart: 1,
@@ -41,8 +41,8 @@ describe("a new interface", () => {
 
 describe("a change", () => {
   it("takes out what was emptied", () => {
-    const wish = { ...wishOf(BRIDGE), cidr: "", gateway: "", autostart: false, mtu: "9000" };
-    expect(edit(wish, BRIDGE)).toEqual({
+    const form = { ...formOf(BRIDGE), cidr: "", gateway: "", autostart: false, mtu: "9000" };
+    expect(edit(form, BRIDGE)).toEqual({
       type: "bridge",
       bridge_ports: "eno1",
       comments: "lab",
@@ -52,7 +52,7 @@ describe("a change", () => {
   });
 
   it("can leave a bridge without ports", () => {
-    expect(edit({ ...wishOf(BRIDGE), bridge_ports: " " }, BRIDGE)).toMatchObject({ bridge_ports: "", delete: undefined });
+    expect(edit({ ...formOf(BRIDGE), bridge_ports: " " }, BRIDGE)).toMatchObject({ bridge_ports: "", delete: undefined });
   });
 });
 

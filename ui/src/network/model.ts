@@ -18,7 +18,7 @@ export const BOND_MODES = [
 export const HASHES = ["layer2", "layer2+3", "layer3+4"] as const;
 
 /** The content of the form, all as texts. */
-export interface Wish {
+export interface InterfaceForm {
   iface: string;
   type: string;
   autostart: boolean;
@@ -68,11 +68,11 @@ const OF_KIND: Readonly<Record<string, string>> = {
 };
 
 /** Returns the form of an existing interface. */
-export function wishOf(row: InterfaceRow): Wish {
+export function formOf(row: InterfaceRow): InterfaceForm {
   const text = (key: keyof InterfaceRow) => (row[key] === undefined ? "" : String(row[key]).replace(/\n$/, ""));
   const texts = Object.fromEntries([...TEXTS, ...LISTS].map((key) => [key, text(key)]));
   return {
-    ...(texts as unknown as Wish),
+    ...(texts as unknown as InterfaceForm),
     iface: row.iface,
     type: row.type,
     // The kernel's default MTU is not a setting.
@@ -83,32 +83,32 @@ export function wishOf(row: InterfaceRow): Wish {
 }
 
 /** Returns the form of a new interface, with a free name. */
-export function firstWish(type: Made, rows: readonly InterfaceRow[]): Wish {
-  const empty = wishOf({ iface: freeName(type, rows), type });
+export function firstForm(type: Made, rows: readonly InterfaceRow[]): InterfaceForm {
+  const empty = formOf({ iface: freeName(type, rows), type });
   return { ...empty, autostart: true, bond_mode: type === "bond" ? "balance-rr" : "" };
 }
 
 /** Returns the parameters to create the interface. */
-export function creation(wish: Wish): Parameters {
-  return { ...settings(wish), iface: wish.iface };
+export function creation(form: InterfaceForm): Parameters {
+  return { ...settings(form), iface: form.iface };
 }
 
 /** Returns the parameters to change `row`. Settings that were emptied are deleted. */
-export function edit(wish: Wish, row: InterfaceRow): Parameters {
-  const before = wishOf(row);
-  const gone = [...TEXTS, ...LISTS].filter((key) => wish[key].trim() === "" && before[key] !== "" && key !== "bridge_ports");
-  const flags = (["autostart", "bridge_vlan_aware"] as const).filter((key) => before[key] && !wish[key]);
+export function edit(form: InterfaceForm, row: InterfaceRow): Parameters {
+  const before = formOf(row);
+  const gone = [...TEXTS, ...LISTS].filter((key) => form[key].trim() === "" && before[key] !== "" && key !== "bridge_ports");
+  const flags = (["autostart", "bridge_vlan_aware"] as const).filter((key) => before[key] && !form[key]);
   const lost = [...gone, ...flags];
-  const cut = before.bridge_ports !== "" && wish.bridge_ports.trim() === "" ? { bridge_ports: "" } : {};
-  return { ...settings(wish), ...cut, delete: lost.length > 0 ? lost.join(",") : undefined };
+  const cut = before.bridge_ports !== "" && form.bridge_ports.trim() === "" ? { bridge_ports: "" } : {};
+  return { ...settings(form), ...cut, delete: lost.length > 0 ? lost.join(",") : undefined };
 }
 
-function settings(wish: Wish): Record<string, string | number> {
-  const mine = (key: string) => OF_KIND[key] === undefined || OF_KIND[key] === wish.type;
-  const texts = TEXTS.filter((key) => mine(key) && wish[key].trim() !== "").map((key) => [key, wish[key].trim()]);
-  const lists = LISTS.filter((key) => mine(key) && wish[key].trim() !== "").map((key) => [key, wish[key].trim().split(/[\s,;]+/).join(" ")]);
-  const flags = (["autostart", "bridge_vlan_aware"] as const).filter((key) => mine(key) && wish[key]).map((key) => [key, 1]);
-  return { type: wish.type, ...(Object.fromEntries([...texts, ...lists, ...flags]) as Record<string, string | number>) };
+function settings(form: InterfaceForm): Record<string, string | number> {
+  const mine = (key: string) => OF_KIND[key] === undefined || OF_KIND[key] === form.type;
+  const texts = TEXTS.filter((key) => mine(key) && form[key].trim() !== "").map((key) => [key, form[key].trim()]);
+  const lists = LISTS.filter((key) => mine(key) && form[key].trim() !== "").map((key) => [key, form[key].trim().split(/[\s,;]+/).join(" ")]);
+  const flags = (["autostart", "bridge_vlan_aware"] as const).filter((key) => mine(key) && form[key]).map((key) => [key, 1]);
+  return { type: form.type, ...(Object.fromEntries([...texts, ...lists, ...flags]) as Record<string, string | number>) };
 }
 
 /** Returns the devices that the interface is based on, and other properties. */

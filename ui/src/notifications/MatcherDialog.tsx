@@ -39,10 +39,10 @@ export function MatcherDialog({ onClose, ...opened }: Props) {
         comment: comment === "" ? [] : [comment],
       };
       const gone = Object.entries(given).flatMap(([key, value]) => (value.length === 0 ? [key] : []));
-      const wish = { ...given, mode };
-      const change = gone.length > 0 ? { ...wish, delete: gone.join(",") } : wish;
+      const wanted = { ...given, mode };
+      const change = gone.length > 0 ? { ...wanted, delete: gone.join(",") } : wanted;
       if (before) await guarded((digest) => changeMatcher(before.name, { ...change, digest }));
-      else await addMatcher({ ...wish, name });
+      else await addMatcher({ ...wanted, name });
       onClose();
     });
   const toggled = (all: readonly string[], each: string, on: boolean) => (on ? [...all, each] : all.filter((other) => other !== each));

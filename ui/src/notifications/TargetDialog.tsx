@@ -28,9 +28,9 @@ export function TargetDialog({ before: opened, onClose }: Props) {
   const hints: Readonly<Partial<Record<string, string>>> = t.hints;
   const submit = () =>
     attempt(async () => {
-      const wish = writeForm(type, form, before === undefined);
-      if (before) await guarded((digest) => changeTarget(type, before.settings.name, { ...wish, digest }));
-      else await addTarget(type, { ...wish, name: form.name });
+      const wanted = writeForm(type, form, before === undefined);
+      if (before) await guarded((digest) => changeTarget(type, before.settings.name, { ...wanted, digest }));
+      else await addTarget(type, { ...wanted, name: form.name });
       onClose();
     });
   const field = (name: string) => ({

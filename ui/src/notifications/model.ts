@@ -34,18 +34,18 @@ export function readForm(settings: TargetSettings | undefined): TargetForm {
 
 /** Returns the parameters for a new or an existing target. An empty text removes a setting. */
 export function writeForm(type: TargetType, form: TargetForm, isNew: boolean): Parameters {
-  const wish: Record<string, string | readonly string[] | undefined> = {};
+  const wanted: Record<string, string | readonly string[] | undefined> = {};
   for (const key of [...FIELDS[type], "comment"]) {
     const text = form[key] ?? "";
     const isKept = text === "" && (isNew || key === "password" || key === "token");
     if (isKept) continue;
-    if (LISTS.has(key)) wish[key] = text === "" ? "" : text.split(/[\s,;]+/).filter(Boolean);
-    else if (key === "header" || key === "secret") wish[key] = text.trim() === "" ? "" : text.split("\n").filter((line) => line.trim() !== "").map((line) => readPair(line, key));
-    else wish[key] = key === "body" && text !== "" ? encode(text) : text;
+    if (LISTS.has(key)) wanted[key] = text === "" ? "" : text.split(/[\s,;]+/).filter(Boolean);
+    else if (key === "header" || key === "secret") wanted[key] = text.trim() === "" ? "" : text.split("\n").filter((line) => line.trim() !== "").map((line) => readPair(line, key));
+    else wanted[key] = key === "body" && text !== "" ? encode(text) : text;
   }
-  const gone = Object.keys(wish).filter((key) => wish[key] === "");
-  for (const key of gone) wish[key] = undefined;
-  return gone.length > 0 ? { ...wish, delete: gone.join(",") } : wish;
+  const gone = Object.keys(wanted).filter((key) => wanted[key] === "");
+  for (const key of gone) wanted[key] = undefined;
+  return gone.length > 0 ? { ...wanted, delete: gone.join(",") } : wanted;
 }
 
 /** Returns a matcher's rules in one line. */

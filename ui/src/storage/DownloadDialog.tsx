@@ -33,15 +33,15 @@ export function DownloadDialog({ node, storage, taken, onClose }: Props) {
   const sum = checksumIn(checksum);
   const submit = () =>
     attempt(async () => {
-      const wish = { content: kind, filename: nameAs(kind, name), url: address, ...sum, "verify-certificates": verify ? undefined : 0 };
+      const wanted = { content: kind, filename: nameAs(kind, name), url: address, ...sum, "verify-certificates": verify ? undefined : 0 };
       if (kindOf(name, taken) === undefined && named === undefined) {
         const offer = await lookAt(node, address, verify); // a URL such as …/download?id=5 does not contain the file's name
         if (offer.filename) {
           const told = kindOf(offer.filename, taken) ?? kind;
-          Object.assign(wish, { content: picked ?? told, filename: nameAs(picked ?? told, offer.filename) });
+          Object.assign(wanted, { content: picked ?? told, filename: nameAs(picked ?? told, offer.filename) });
         }
       }
-      follow(await download(node, storage, wish));
+      follow(await download(node, storage, wanted));
       onClose();
     });
   return (

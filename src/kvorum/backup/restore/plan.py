@@ -55,7 +55,7 @@ class Plan:
 
 
 @dataclass(frozen=True, slots=True)
-class Here:
+class NodeResources:
     """The resources of this node."""
 
     has_storage: Callable[[str], bool]
@@ -66,7 +66,7 @@ def plan_of(
     vmid: int,
     configs: Mapping[str, str],
     devices: Mapping[str, int],
-    here: Here,
+    here: NodeResources,
     *,
     unique: bool = False,
     mac_prefix: str = MAC_PREFIX,
@@ -132,7 +132,7 @@ def _places(config: GuestConfig, devices: Mapping[str, int]) -> tuple[Place, ...
     return tuple(found)
 
 
-def _without_data(key: str, disk: Disk, here: Here) -> tuple[str, str]:
+def _without_data(key: str, disk: Disk, here: NodeResources) -> tuple[str, str]:
     """Return the new setting for a drive that is not in the archive, and a remark about it."""
     volume = disk.volume
     if disk.file == "none":
@@ -163,7 +163,7 @@ def _cards(config: GuestConfig, settings: Mapping[str, str], unique: bool, prefi
     return generated(config.vmid, fresh, prefix)
 
 
-def _bridges(vmid: int, config: GuestConfig, here: Here) -> list[str]:
+def _bridges(vmid: int, config: GuestConfig, here: NodeResources) -> list[str]:
     return [
         f"{key}: bridge '{nic.bridge}' does not exist here; create it, or choose another with 'qm set "
         f"{vmid} --{key} …', before you start the VM"

@@ -18,7 +18,7 @@ from kvorum.access import put_in_pool
 from kvorum.backup.archive.windows import NO_RANDOM_ACCESS
 from kvorum.backup.errors import BackupError
 from kvorum.backup.restore.live import LiveRestore
-from kvorum.backup.restore.plan import Here, Place, Plan, plan_of
+from kvorum.backup.restore.plan import NodeResources, Place, Plan, plan_of
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Archive, Extract, Notice, Progress, RawDisk
 from kvorum.backup.worker.jobs import Disk as ArchivedDisk
@@ -77,7 +77,7 @@ class Restores:
         content = await client.look(archive)
         if options.live and not content.random_access:
             raise BackupError(f"'{archive}' {NO_RANDOM_ACCESS}")
-        here = Here(self._has_storage, self._manager.starter.resources.bridge_exists)
+        here = NodeResources(self._has_storage, self._manager.starter.resources.bridge_exists)
         plan = plan_of(
             options.vmid, content.configs, content.devices, here,
             unique=options.unique, mac_prefix=mac_prefix, changes=options.changes,

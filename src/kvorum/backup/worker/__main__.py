@@ -15,7 +15,7 @@ import msgspec
 
 from kvorum.backup.restic import reading
 from kvorum.backup.worker import archives, packing, serving
-from kvorum.backup.worker.jobs import Extract, Failed, Job, Look, Pack, Report, Save, Serve
+from kvorum.backup.worker.jobs import Extract, Failed, Inspect, Job, Pack, Report, Save, Serve
 from kvorum.core.errors import KvorumError
 from kvorum.guests.nbd import NbdError
 
@@ -34,7 +34,7 @@ def main() -> int:
 
 def _do(job: Job) -> Report:
     match job:
-        case Look(archive=archive):
+        case Inspect(archive=archive):
             return archives.look(archive) if isinstance(archive, str) else reading.look(archive)
         case Extract(archive=archive):
             if isinstance(archive, str):

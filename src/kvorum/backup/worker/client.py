@@ -19,8 +19,8 @@ from kvorum.backup.worker.jobs import (
     Extract,
     Extracted,
     Failed,
+    Inspect,
     Job,
-    Look,
     Notice,
     Pack,
     Packed,
@@ -51,7 +51,7 @@ async def look(archive: Archive) -> Content:
     """Return an archive's content. Raises ``BackupError``, also if its storage does not answer."""
     try:
         async with asyncio.timeout(LOOK_DEADLINE_S):
-            return await _run(Look(archive=archive), Content, lambda progress: None)
+            return await _run(Inspect(archive=archive), Content, lambda progress: None)
     except TimeoutError:
         raise BackupError(
             f"can't read '{archive}' within {LOOK_DEADLINE_S:g} s; check whether its storage answers"

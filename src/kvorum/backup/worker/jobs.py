@@ -38,7 +38,7 @@ class RawDisk(msgspec.Struct, frozen=True, kw_only=True, tag="raw"):
     path: str
 
 
-class Look(msgspec.Struct, frozen=True, kw_only=True, tag="look"):
+class Inspect(msgspec.Struct, frozen=True, kw_only=True, tag="look"):
     """Return an archive's content."""
 
     archive: Archive
@@ -90,7 +90,7 @@ class Save(_Writing, frozen=True, kw_only=True, tag="save"):
     """The snapshot at whose point in time the disks' bitmaps begin."""
 
 
-Job = Look | Extract | Serve | Pack | Save
+Job = Inspect | Extract | Serve | Pack | Save
 
 
 class Content(msgspec.Struct, frozen=True, kw_only=True, tag="content"):

@@ -1,1 +1,1 @@
-"""Removes a node from its cluster, by its own wish or by that of the others, and cleans up after it."""
+"""Removes a node from its cluster, at its own request or at that of another node, and cleans up after it."""

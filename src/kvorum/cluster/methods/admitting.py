@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from kvorum.cluster.admission import Admission, admit
 from kvorum.cluster.create_join import CONFIGURATION, Cluster
-from kvorum.cluster.guest_import import clashes, read_brought, with_storages
+from kvorum.cluster.guest_import import clashes, read_import, with_storages
 from kvorum.cluster.join_token import FILE, Tokens
 from kvorum.cluster.leave.removal import own_fingerprint
 from kvorum.cluster.link_options import addresses
@@ -72,7 +72,7 @@ async def take_in(ctx: Context, request: Admission, who: str, secret: str | None
             operations: list[Operation] = [Write(CONFIGURATION, new.text.encode())]
             if request.node not in store.names("nodes"):
                 operations.append(MakeDirectory(f"nodes/{request.node}/qemu-server"))
-            more, expect = _with_brought(store, request)
+            more, expect = _with_import(store, request)
             operations += more
             kept_file = store.read(FILE)
             kept = kept_file.text if kept_file else "[]"
@@ -101,10 +101,10 @@ async def take_in(ctx: Context, request: Admission, who: str, secret: str | None
     raise Conflict("corosync.conf was changed during each attempt; try again")
 
 
-def _with_brought(store: Store, request: Admission) -> tuple[list[Operation], list[Expect]]:
+def _with_import(store: Store, request: Admission) -> tuple[list[Operation], list[Expect]]:
     """Returns the operations that add the node's guests and storages. Raises ``Conflict`` if one can't be."""
     try:
-        brought = read_brought(request.brought)
+        brought = read_import(request.brought)
     except ValueError as error:
         raise ParameterError({"brought": str(error)}) from None
     if not brought.guests and not brought.storages:

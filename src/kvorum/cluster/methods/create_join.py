@@ -9,7 +9,7 @@ from __future__ import annotations
 from kvorum.access import Authentication
 from kvorum.cluster.admission import JOIN_API_VERSION, check_failed, create_refusals, join_refusals
 from kvorum.cluster.create_join import Cluster, create, join, refuse_meanwhile
-from kvorum.cluster.guest_import import Brought, clashes, left_behind
+from kvorum.cluster.guest_import import GuestImport, clashes, left_behind
 from kvorum.cluster.join_checks import check_cluster, cluster_guests
 from kvorum.cluster.join_token import new_secret, read_ticket
 from kvorum.cluster.link_options import Link, addresses, priorities
@@ -103,11 +103,11 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
     other_ids = Renumbering()
     if p.renumber:
         other_ids = await draft(Storages(ctx.store, cluster.paths), guests, taken)
-    elif said := clashes(Brought(guests), taken, ctx.store.node):
+    elif said := clashes(GuestImport(guests), taken, ctx.store.node):
         raise Conflict(check_failed(said))
     if p.keep_guests or p.renumber:
         brought = {other_ids.vmids.get(vmid, vmid): other_ids.applied(text) for vmid, text in guests.items()}
-        form["brought"] = Brought(brought, storages).text()
+        form["brought"] = GuestImport(brought, storages).text()
     if secret is None:
         form["withdrawal"] = new_secret()
 

@@ -22,7 +22,7 @@ from kvorum.cluster.methods.models import (
 )
 from kvorum.cluster.node_files import node_fingerprint
 from kvorum.cluster.qdevice.guests import guest_at
-from kvorum.cluster.quorum import Caution, Explanation, Sets, Shape, StoreWord, Voter, explain
+from kvorum.cluster.quorum import Caution, Explanation, Sets, Shape, StoreAccess, Voter, explain
 from kvorum.cluster.status import look, refused_edits
 from kvorum.cluster.watch import report
 from kvorum.corosync import Configuration, ConfiguredNode, CorosyncError
@@ -123,11 +123,11 @@ async def quorum(ctx: Context, p: NoParameters) -> QuorumRow:
     """Explain the quorum: how many votes are needed, which nodes are missing, and what may still fail."""
     membership = ctx.store.membership
     shape, quorate = await present_shape(ctx.store)
-    word = StoreWord(membership.quorate, membership.reason)
+    access = StoreAccess(membership.quorate, membership.reason)
     if shape.device is not None:
         guest = await guest_at(ctx.store, shape.device.host)
         shape = replace(shape, device=replace(shape.device, guest_on=guest.node if guest else ""))
-    explanation = explain(replace(shape, ha=_has_ha(ctx.store)), quorate=quorate, store=word)
+    explanation = explain(replace(shape, ha=_has_ha(ctx.store)), quorate=quorate, store=access)
     row, refused = quorum_row(explanation), _refused(ctx.store)
     row["sentences"] += [*refused_edits(refused), *_warned(ctx.store)]
     if difference := node_versions(ctx.store).difference():

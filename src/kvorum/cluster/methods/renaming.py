@@ -7,7 +7,7 @@ from pydantic import Field
 from kvorum.cluster.create_join import Cluster, refuse_meanwhile
 from kvorum.cluster.methods.models import configuration_of
 from kvorum.cluster.rename.refusals import Facts, rename_refusals
-from kvorum.cluster.rename.restart_daemon import daemon_anew
+from kvorum.cluster.rename.restart_daemon import restart_daemon
 from kvorum.cluster.rename.steps import Renaming, rename_node
 from kvorum.core.errors import Conflict, NoQuorum
 from kvorum.interface import (
@@ -72,7 +72,7 @@ async def rename(ctx: Context, p: NewName) -> Work:
         await rename_node(what, p.name, who, log.line)
         log.line(f"node '{old}' is now '{p.name}'; its daemons restart")
         log.line(f"note: add '{p.name}' to /etc/hosts of the other nodes if '{old}' is listed there")
-        daemon_anew(LINGER_S, cluster.changing)
+        restart_daemon(LINGER_S, cluster.changing)
 
     return Work("noderename", p.name, run)
 

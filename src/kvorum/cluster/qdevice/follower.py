@@ -104,7 +104,7 @@ class DeviceFollower:
             raise KvorumError("corosync runs without the quorum device on this node")
         other = bool(self._started_with) and device != self._started_with
         if fresh or other or not await self._device.active():
-            await self._device.start(anew=fresh or other)
+            await self._device.start(restart=fresh or other)
         self._started_with = device
 
     async def _await_corosync(self, version: int) -> None:

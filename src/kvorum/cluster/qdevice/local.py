@@ -103,12 +103,12 @@ class LocalDevice:
         async with Systemd() as systemd:
             return await systemd.active_state(UNIT) in ("active", "activating", "reloading")
 
-    async def start(self, *, anew: bool) -> None:
-        """Start the daemon now and at every boot. ``anew`` restarts a running one."""
+    async def start(self, *, restart: bool) -> None:
+        """Start the daemon now and at every boot. ``restart`` restarts a running one."""
         async with Systemd() as systemd:
             await systemd.reset_failed(UNIT)
             await systemd.enable([UNIT])
-            await (systemd.restart if anew else systemd.start)(UNIT)
+            await (systemd.restart if restart else systemd.start)(UNIT)
 
     async def stop(self) -> None:
         """Stop the daemon, and don't start it at boot."""

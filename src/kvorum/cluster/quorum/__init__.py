@@ -1,7 +1,7 @@
 """Explains a cluster's quorum: whether it has one, which failures end it, and what restores it. Pure."""
 
 from kvorum.cluster.quorum.cautions import Caution, cautions
-from kvorum.cluster.quorum.explanation import Explanation, StoreWord, explain
+from kvorum.cluster.quorum.explanation import Explanation, StoreAccess, explain
 from kvorum.cluster.quorum.losses import Choice, Sets, losses, returns
 from kvorum.cluster.quorum.shape import DEVICE, Device, Rules, Shape, Voter, goes_on, holds
 
@@ -14,7 +14,7 @@ __all__ = [
     "Rules",
     "Sets",
     "Shape",
-    "StoreWord",
+    "StoreAccess",
     "Voter",
     "cautions",
     "explain",

@@ -18,7 +18,7 @@ _SHOWN = 8
 
 
 @dataclass(frozen=True, slots=True)
-class StoreWord:
+class StoreAccess:
     """Whether /etc/pve can be changed on this node, and the store's reason if not."""
 
     writable: bool
@@ -57,7 +57,7 @@ class Explanation:
 
 
 def explain(
-    shape: Shape | Sequence[Voter], *, quorate: bool | None = None, store: StoreWord | None = None
+    shape: Shape | Sequence[Voter], *, quorate: bool | None = None, store: StoreAccess | None = None
 ) -> Explanation:
     """Explain the votes.
 
@@ -161,7 +161,7 @@ def _way_back(shape: Shape, back: Sets) -> str:
     return f"{text[0].upper()}{text[1:]} to restore quorum."
 
 
-def _disagreement(quorate: bool, store: StoreWord | None) -> list[str]:
+def _disagreement(quorate: bool, store: StoreAccess | None) -> list[str]:
     """Returns a sentence if Corosync and the store differ."""
     if store is None or store.writable == quorate:
         return []

@@ -20,7 +20,7 @@ _HOST = re.compile(r"[^\s,]+")
 
 
 @dataclass(frozen=True, slots=True)
-class Former:
+class FormerName:
     """A name that a node had."""
 
     old: str
@@ -30,15 +30,15 @@ class Former:
     by: str
 
 
-def read_former(text: str) -> tuple[Former, ...]:
+def read_former(text: str) -> tuple[FormerName, ...]:
     """Returns the list, the oldest first. A text that can't be read counts as empty."""
     try:
-        return tuple(Former(r["old"], r["new"], int(r["time"]), r["by"]) for r in json.loads(text))
+        return tuple(FormerName(r["old"], r["new"], int(r["time"]), r["by"]) for r in json.loads(text))
     except (ValueError, KeyError, TypeError):
         return ()
 
 
-def with_former(text: str, former: Former) -> str:
+def with_former(text: str, former: FormerName) -> str:
     """Returns the list's text with one more name. A name that is used again is no former name any more."""
     rows = [row for row in read_former(text) if row.old not in (former.old, former.new)]
     return json.dumps([asdict(row) for row in [*rows, former][-KEPT:]], indent=1) + "\n"

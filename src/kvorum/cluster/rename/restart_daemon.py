@@ -14,21 +14,21 @@ _logger = logging.getLogger(__name__)
 _under_way: set[asyncio.Task[None]] = set()
 
 
-def daemon_anew(after_s: float, changing: asyncio.Lock) -> None:
+def restart_daemon(after_s: float, changing: asyncio.Lock) -> None:
     """Restarts this daemon through systemd after a delay.
 
     ``changing`` is locked while the node's cluster changes, for example during ``pvecm leave``. The restart
     waits for the end of such a change, and no other one can start before it.
     """
 
-    async def anew() -> None:
+    async def restart() -> None:
         await asyncio.sleep(after_s)
         async with changing:
             async with Systemd() as systemd:
                 await systemd.enqueue_restart(UNIT)
             await asyncio.sleep(END_S)
 
-    task = asyncio.get_running_loop().create_task(anew())
+    task = asyncio.get_running_loop().create_task(restart())
     _under_way.add(task)
     task.add_done_callback(_ended)
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from kvorum.cluster.create_join import CONFIGURATION
 from kvorum.cluster.node_files import new_node_certificate
-from kvorum.cluster.rename.names import FILES, FORMER, Former, renamed, with_former
+from kvorum.cluster.rename.names import FILES, FORMER, FormerName, renamed, with_former
 from kvorum.core.errors import Conflict
 from kvorum.corosync import Configuration
 from kvorum.store import Delete, Expect, MakeDirectory, Operation, Rename, Store, Write
@@ -49,7 +49,7 @@ def draft(
             operations.append(Write.of(path, changed))
             expect.append(Expect.of(found))
     former = store.read(FORMER)
-    line = with_former(former.text if former else "[]", Former(old, new, int(now), who))
+    line = with_former(former.text if former else "[]", FormerName(old, new, int(now), who))
     operations.append(Write(FORMER, line.encode()))
     expect.append(Expect.as_read(FORMER, former))
     pair = new_node_certificate(store, new, addresses, fqdn)
@@ -77,7 +77,7 @@ async def rename(store: Store, old: str, new: str, who: str, addresses: Sequence
 
 
 def _moved(
-    store: Store, source: str, target: str, anew: dict[str, bytes], expect: list[Expect]
+    store: Store, source: str, target: str, replaced: dict[str, bytes], expect: list[Expect]
 ) -> list[Operation]:
     """Returns the operations that move a folder's content. The files keep their content and time."""
     operations: list[Operation] = [MakeDirectory(target)]
@@ -85,7 +85,7 @@ def _moved(
         file = store.read(f"{source}/{name}")
         if file is None:
             operations += _moved(store, f"{source}/{name}", f"{target}/{name}", {}, expect)
-        elif name in anew:
+        elif name in replaced:
             operations.append(Delete(file.path))
         else:
             operations.append(Rename(file.path, f"{target}/{name}"))

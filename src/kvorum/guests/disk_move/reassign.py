@@ -26,7 +26,7 @@ MAX_DISKS = 10_000
 
 
 @dataclass(frozen=True, slots=True)
-class Gift:
+class Reassignment:
     """The reassignment of one disk to another guest."""
 
     vmid: int
@@ -38,50 +38,52 @@ class Gift:
     who: str = "root@pam"
 
 
-def given(giver: GuestConfig, taker: GuestConfig, gift: Gift, volume: VolumeId) -> tuple[str, str]:
+def reassigned(
+    source: GuestConfig, target: GuestConfig, move: Reassignment, volume: VolumeId
+) -> tuple[str, str]:
     """Returns the new texts of both configurations. ``volume`` is the disk's new name."""
-    disk = disk_of(giver, gift.key)
+    disk = disk_of(source, move.key)
     size = {"size": disk.options["size"]} if "size" in disk.options else {}
     kept = {k: v for k, v in disk.options.items() if k != "size"} | size
-    new = Disk(str(volume), {} if gift.target_key.startswith("unused") else kept)
-    giver = giver.edit({}, frozenset({gift.key}))
-    return giver.document.render(), taker.edit({gift.target_key: str(new)}).document.render()
+    new = Disk(str(volume), {} if move.target_key.startswith("unused") else kept)
+    source = source.edit({}, frozenset({move.key}))
+    return source.document.render(), target.edit({move.target_key: str(new)}).document.render()
 
 
-def check(giver: GuestConfig, taker: GuestConfig, gift: Gift, runs: frozenset[int]) -> VolumeId:
+def check(source: GuestConfig, target: GuestConfig, move: Reassignment, runs: frozenset[int]) -> VolumeId:
     """Returns the volume to reassign. Raises ``GuestError`` if it can't be reassigned."""
-    volume = volume_of(giver, gift.key)
-    if gift.vmid == gift.target_vmid:
-        raise GuestError(f"VM {gift.vmid} already has {gift.key}; choose another VM as the target")
-    if owned(giver.vmid, disk_of(giver, gift.key)) is None:
-        raise GuestError(f"{gift.key}: '{volume}' does not belong to VM {giver.vmid}")
-    waits = any(each.pending and each.volume == volume for each in named(giver))
-    if waits or gift.key in giver.pending.delete:
+    volume = volume_of(source, move.key)
+    if move.vmid == move.target_vmid:
+        raise GuestError(f"VM {move.vmid} already has {move.key}; choose another VM as the target")
+    if owned(source.vmid, disk_of(source, move.key)) is None:
+        raise GuestError(f"{move.key}: '{volume}' does not belong to VM {source.vmid}")
+    waits = any(each.pending and each.volume == volume for each in named(source))
+    if waits or move.key in source.pending.delete:
         raise GuestError(
-            f"{gift.key}: '{volume}' has a pending change, which takes effect at the next start of VM "
-            f"{giver.vmid}; revert it (qm set {giver.vmid} --revert {gift.key}), or start the VM first"
+            f"{move.key}: '{volume}' has a pending change, which takes effect at the next start of VM "
+            f"{source.vmid}; revert it (qm set {source.vmid} --revert {move.key}), or start the VM first"
         )
-    if needing := snapshots_with(giver, volume):
-        raise GuestError(f"{gift.key}: snapshot '{needing[0]}' needs '{volume}'; delete its snapshots first")
-    if gift.target_key in taker.settings or gift.target_key in taker.pending.changes:
-        raise GuestError(f"VM {taker.vmid} already has '{gift.target_key}'; choose another --target-disk")
-    if giver.vmid in runs and not gift.key.startswith("unused"):
+    if needing := snapshots_with(source, volume):
+        raise GuestError(f"{move.key}: snapshot '{needing[0]}' needs '{volume}'; delete its snapshots first")
+    if move.target_key in target.settings or move.target_key in target.pending.changes:
+        raise GuestError(f"VM {target.vmid} already has '{move.target_key}'; choose another --target-disk")
+    if source.vmid in runs and not move.key.startswith("unused"):
         raise GuestError(
-            f"VM {giver.vmid} is running and uses {gift.key}; detach the disk first (qm disk unlink "
-            f"{giver.vmid} --idlist {gift.key}), then reassign it as an unused disk"
+            f"VM {source.vmid} is running and uses {move.key}; detach the disk first (qm disk unlink "
+            f"{source.vmid} --idlist {move.key}), then reassign it as an unused disk"
         )
-    if taker.vmid in runs and not gift.target_key.startswith("unused"):
+    if target.vmid in runs and not move.target_key.startswith("unused"):
         raise GuestError(
-            f"VM {taker.vmid} is running; stop it, or use --target-disk unused0 and attach the disk "
+            f"VM {target.vmid} is running; stop it, or use --target-disk unused0 and attach the disk "
             "afterwards"
         )
-    for config in (giver, taker):
+    for config in (source, target):
         if config.template:
             raise GuestError(f"VM {config.vmid} is a template; its disks can't be reassigned")
     return volume
 
 
-class Giver:
+class Reassigner:
     """Reassigns disks between guests of this node. The caller has checked the permissions."""
 
     def __init__(self, manager: GuestManager, storages: Storages, unfinished: Unfinished) -> None:
@@ -89,44 +91,44 @@ class Giver:
         self._storages = storages
         self._unfinished = unfinished
 
-    def check(self, gift: Gift) -> VolumeId:
+    def check(self, move: Reassignment) -> VolumeId:
         """Raise ``KvorumError`` if the disk can't be reassigned. Changes nothing."""
         manager, registry = self._manager, self._manager.registry
         manager.check_quorum()
-        if (owner := registry.owner(gift.target_vmid)) not in (None, manager.store.node):
-            raise GuestError(f"VM {gift.target_vmid} is on node '{owner}'; migrate one of the two VMs first")
-        registry.check_digest(gift.vmid, gift.digest or None)
-        registry.check_digest(gift.target_vmid, gift.target_digest or None)
-        giver, taker = registry.config(gift.vmid), registry.config(gift.target_vmid)
-        for config in (giver, taker):
+        if (owner := registry.owner(move.target_vmid)) not in (None, manager.store.node):
+            raise GuestError(f"VM {move.target_vmid} is on node '{owner}'; migrate one of the two VMs first")
+        registry.check_digest(move.vmid, move.digest or None)
+        registry.check_digest(move.target_vmid, move.target_digest or None)
+        source, target = registry.config(move.vmid), registry.config(move.target_vmid)
+        for config in (source, target):
             manager.check_unlocked(config)
-        runs = frozenset(each.vmid for each in (giver, taker) if manager.running(each.vmid) is not None)
-        return check(giver, taker, gift, runs)
+        runs = frozenset(each.vmid for each in (source, target) if manager.running(each.vmid) is not None)
+        return check(source, target, move, runs)
 
-    async def give(self, gift: Gift, log: TaskLog) -> None:
+    async def reassign(self, move: Reassignment, log: TaskLog) -> None:
         """Reassign the disk. After an error, nothing has changed."""
-        self.check(gift)
-        first, second = sorted((gift.vmid, gift.target_vmid))
+        self.check(move)
+        first, second = sorted((move.vmid, move.target_vmid))
         async with (
             self._manager.exclusive(first, "reassign disk"),
             self._manager.exclusive(second, "reassign disk"),
         ):
-            volume = self.check(gift)
-            new = await self._free_name(self._storages.of(volume), volume, gift.target_vmid)
+            volume = self.check(move)
+            new = await self._free_name(self._storages.of(volume), volume, move.target_vmid)
             async with self._unfinished.operation(
-                gift.target_vmid, "reassign disk", handed=[(volume, new)], log=log
+                move.target_vmid, "reassign disk", handed=[(volume, new)], log=log
             ):
-                await self._write(gift, new)
-        log.line(f"{gift.key} of VM {gift.vmid} is now {gift.target_key} of VM {gift.target_vmid}: '{new}'")
+                await self._write(move, new)
+        log.line(f"{move.key} of VM {move.vmid} is now {move.target_key} of VM {move.target_vmid}: '{new}'")
 
-    async def _write(self, gift: Gift, new: VolumeId) -> None:
+    async def _write(self, move: Reassignment, new: VolumeId) -> None:
         registry = self._manager.registry
-        here, there = registry.file(gift.vmid), registry.file(gift.target_vmid)
-        texts = given(registry.config(gift.vmid), registry.config(gift.target_vmid), gift, new)
+        here, there = registry.file(move.vmid), registry.file(move.target_vmid)
+        texts = reassigned(registry.config(move.vmid), registry.config(move.target_vmid), move, new)
         await self._manager.store.transact(
             [Write.of(file.path, text) for file, text in zip((here, there), texts, strict=True)],
             [Expect(file.path, file.version) for file in (here, there)],
-            who=gift.who,
+            who=move.who,
         )
 
     async def _free_name(self, kind: StorageKind, volume: VolumeId, vmid: int) -> VolumeId:

@@ -151,7 +151,7 @@ def _storages(ctx: Context, p: MoveParameters) -> list[str]:
 
 
 def _reassign(ctx: Context, p: MoveParameters) -> Work:
-    from kvorum.guests.disk_move.reassign import Gift, Giver
+    from kvorum.guests.disk_move.reassign import Reassigner, Reassignment
 
     assert p.target_vmid is not None
     if not ctx.allowed(f"/vms/{p.target_vmid}", "VM.Config.Disk"):
@@ -160,7 +160,7 @@ def _reassign(ctx: Context, p: MoveParameters) -> Work:
         raise ParameterError(
             {"target-vmid": "a reassigned disk is not copied; leave out delete, format and bwlimit"}
         )
-    gift = Gift(
+    wanted = Reassignment(
         vmid=p.vmid,
         key=p.disk,
         target_vmid=p.target_vmid,
@@ -169,14 +169,14 @@ def _reassign(ctx: Context, p: MoveParameters) -> Work:
         target_digest=p.target_digest or "",
         who=ctx.identity.name,
     )
-    giver = Giver(ctx.service(GuestManager), ctx.service(Storages), ctx.service(Unfinished))
-    volume = giver.check(gift)
+    reassigner = Reassigner(ctx.service(GuestManager), ctx.service(Storages), ctx.service(Unfinished))
+    volume = reassigner.check(wanted)
     path = f"/storage/{volume.storage}"
     if not ctx.allowed(path, "Datastore.AllocateSpace"):
         raise PermissionDenied(f"Permission check failed ({path}, Datastore.AllocateSpace)")
 
     async def run(log: TaskLog) -> None:
-        await giver.give(gift, log)
+        await reassigner.reassign(wanted, log)
 
     return Work("qmmove", str(p.vmid), run)
 

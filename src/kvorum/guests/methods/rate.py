@@ -9,7 +9,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.interface import Context
-from kvorum.storage import Storages, Touched
+from kvorum.storage import Storages, UsedStorage
 from kvorum.storage import rate_kib_s as rate_of
 from kvorum.store.options import cluster_option
 
@@ -22,11 +22,11 @@ def rate_kib_s(ctx: Context, operation: str, asked: int | None, storages: Iterab
     """
     config = ctx.service(Storages).config()
     touched = [
-        Touched(
+        UsedStorage(
             config.get(name).options.get("bwlimit", ""), ctx.allowed(f"/storage/{name}", "Datastore.Allocate")
         )
         for name in sorted(set(storages))
-    ] or [Touched("", ctx.allowed("/", "Sys.Modify"))]
+    ] or [UsedStorage("", ctx.allowed("/", "Sys.Modify"))]
     return rate_of(operation, asked, cluster_option(ctx.store, "bwlimit"), touched)
 
 

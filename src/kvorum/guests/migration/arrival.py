@@ -24,7 +24,7 @@ LOOK_S = 0.05
 LOCK = "migrate"
 
 
-class Word(Enum):
+class Ending(Enum):
     """What the store says about a guest that is migrating to this node."""
 
     COMMITTED = auto()
@@ -41,15 +41,15 @@ class Word(Enum):
     """The configuration is on a third node, or was removed."""
 
 
-def word_of(store: Store, vmid: int) -> Word | None:
+def ending_of(store: Store, vmid: int) -> Ending | None:
     """Returns what this node's configuration of the guest says. ``None`` if there is none."""
     here = store.read(config_path(store.node, vmid))
     if here is None:
         return None
-    return Word.MOVED if lock_of(here.text) == LOCK else Word.UNLOCKED
+    return Ending.MOVED if lock_of(here.text) == LOCK else Ending.UNLOCKED
 
 
-async def decided(store: Store, vmid: int, source: str, *, locked: bool) -> Word:
+async def decided(store: Store, vmid: int, source: str, *, locked: bool) -> Ending:
     """Wait until the store shows how the migration has ended.
 
     ``locked`` says that the source had locked the guest before it asked this node. This node's copy of the
@@ -62,14 +62,14 @@ async def decided(store: Store, vmid: int, source: str, *, locked: bool) -> Word
     try:
         while True:
             changed.clear()
-            word, file = word_of(store, vmid), store.read(there)
+            found, file = ending_of(store, vmid), store.read(there)
             lock = "" if file is None else lock_of(file.text)
-            if word is Word.MOVED and store.membership.is_online(source):
-                word = None  # the source may run the guest; wait until it reports the result or is offline
-            elif word is None and locked and lock != LOCK:
-                word = Word.GONE if file is None else Word.GIVEN_UP
-            if word is not None:
-                return Word.COMMITTED if word is Word.UNLOCKED and move.is_commit else word
+            if found is Ending.MOVED and store.membership.is_online(source):
+                found = None  # the source may run the guest; wait until it reports the result or is offline
+            elif found is None and locked and lock != LOCK:
+                found = Ending.GONE if file is None else Ending.GIVEN_UP
+            if found is not None:
+                return Ending.COMMITTED if found is Ending.UNLOCKED and move.is_commit else found
             locked = locked or lock == LOCK
             await changed.wait()
     finally:

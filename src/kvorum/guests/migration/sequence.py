@@ -58,8 +58,6 @@ _UNDO: dict[Do, tuple[Do, ...]] = {
     Do.SEND: (Do.CANCEL_MEMORY, Do.RESUME_SOURCE),
 }
 _UNDO_ORDER = (Do.CANCEL_MEMORY, Do.CANCEL_DISKS, Do.ABORT_TARGET, Do.RESUME_SOURCE, Do.UNLOCK)
-POINT_OF_HASTE = Do.FINISH_DISKS
-"""From this step on, the guest is paused. A cancellation has to wait for the next decision."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -56,7 +56,7 @@ from kvorum.storage import Storages
 from kvorum.store import Write
 
 RESUME_DEADLINE_S = 10.0
-_HASTE = frozenset({Do.FINISH_DISKS, Do.FINISH_MEMORY, Do.COMMIT, Do.RESUME_TARGET, Do.STOP_SOURCE})
+_WHILE_PAUSED = frozenset({Do.FINISH_DISKS, Do.FINISH_MEMORY, Do.COMMIT, Do.RESUME_TARGET, Do.STOP_SOURCE})
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,7 +149,7 @@ class Migration:
             self._log.line(current.value)
         task = asyncio.create_task(self._carry_out(current))
         cancelled = False
-        protected = state.backing_out or state.committed or current in _HASTE
+        protected = state.backing_out or state.committed or current in _WHILE_PAUSED
         while not task.done():
             try:
                 await asyncio.shield(task)

@@ -24,7 +24,7 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError, GuestLocked, QmpError
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import arrival, secret
-from kvorum.guests.migration.arrival import Word
+from kvorum.guests.migration.arrival import Ending
 from kvorum.guests.migration.departure import until_gone
 from kvorum.guests.migration.preparation import Preparation
 from kvorum.guests.migration.request import Answer, Request, beside, moved_text
@@ -78,7 +78,7 @@ class Incoming:
         try:
             await self._preparation.make_disks(session)
             answer = await self._preparation.listen(session)
-            self._await_word(session, locked=False)
+            self._follow_store(session, locked=False)
         except BaseException:
             await asyncio.shield(self._take_back(session, source_has_it=True))
             raise
@@ -117,7 +117,7 @@ class Incoming:
                 continue
             session = self._begin(request)
             session.volumes, session.guest = volumes, guests.pop(request.vmid, None)
-            self._await_word(session, locked=True)
+            self._follow_store(session, locked=True)
         for guest in guests.values():
             await guest.stop("its migration is unknown")
 
@@ -226,7 +226,7 @@ class Incoming:
         await self._manager.store.transact((), [Expect(file.path, file.version)], who="root@pam")
         await self._resume(session, sent=sent)
 
-    def _await_word(self, session: Session, *, locked: bool) -> None:
+    def _follow_store(self, session: Session, *, locked: bool) -> None:
         waiting = self._watch(session, locked)
         session.watcher = asyncio.create_task(waiting, name=f"incoming {session.request.vmid}")
 
@@ -238,7 +238,7 @@ class Incoming:
         told = ""
         while True:
             try:
-                return await self._end_by_word(session, locked)
+                return await self._end_by_store(session, locked)
             except (KvorumError, OSError) as error:
                 if str(error) != told:
                     log.error(
@@ -248,14 +248,14 @@ class Incoming:
             await asyncio.sleep(RETRY_S)
             locked = True  # the store has shown the source's lock meanwhile
 
-    async def _end_by_word(self, session: Session, locked: bool) -> None:
+    async def _end_by_store(self, session: Session, locked: bool) -> None:
         store, request = self._manager.store, session.request
-        word = asyncio.create_task(arrival.decided(store, request.vmid, request.source, locked=locked))
+        found = asyncio.create_task(arrival.decided(store, request.vmid, request.source, locked=locked))
         try:
             silent = False
-            while not word.done():
-                await asyncio.wait({word}, timeout=ORPHAN_S)
-                before, silent = silent, not word.done() and await self._orphaned(session)
+            while not found.done():
+                await asyncio.wait({found}, timeout=ORPHAN_S)
+                before, silent = silent, not found.done() and await self._orphaned(session)
                 if before and silent:
                     assert session.guest is not None
                     log.warning(
@@ -265,31 +265,31 @@ class Incoming:
                     )
                     session.announcer.close()
                     await session.guest.stop("its migration was cancelled")
-            await self._carry_out(session, word.result())
+            await self._carry_out(session, found.result())
         finally:
-            word.cancel()
-            await asyncio.gather(word, return_exceptions=True)
+            found.cancel()
+            await asyncio.gather(found, return_exceptions=True)
 
-    async def _carry_out(self, session: Session, word: Word) -> None:
+    async def _carry_out(self, session: Session, found: Ending) -> None:
         """Do what the store's state requires, unless the source has already ended the session."""
         request = session.request
-        if word in (Word.UNLOCKED, Word.MOVED) or (word is Word.COMMITTED and not request.online):
+        if found in (Ending.UNLOCKED, Ending.MOVED) or (found is Ending.COMMITTED and not request.online):
             await asyncio.sleep(STORE_GRACE_S)
         if session.resumed or session.done:
             return
-        match word:
-            case Word.GIVEN_UP | Word.GONE:
-                has_it = word is Word.GIVEN_UP or self._manager.store.membership.is_online(request.source)
+        match found:
+            case Ending.GIVEN_UP | Ending.GONE:
+                has_it = found is Ending.GIVEN_UP or self._manager.store.membership.is_online(request.source)
                 await self._take_back(session, source_has_it=has_it)
-            case Word.MOVED:
-                await self._start_anew(session, committed=False)
-            case Word.COMMITTED | Word.UNLOCKED:
+            case Ending.MOVED:
+                await self._boot_again(session, committed=False)
+            case Ending.COMMITTED | Ending.UNLOCKED:
                 try:
-                    await self._resume_by_store(session, sent=word is Word.COMMITTED)
+                    await self._resume_by_store(session, sent=found is Ending.COMMITTED)
                 except Incomplete:
-                    await self._start_anew(session, committed=True)
+                    await self._boot_again(session, committed=True)
 
-    async def _start_anew(self, session: Session, *, committed: bool) -> None:
+    async def _boot_again(self, session: Session, *, committed: bool) -> None:
         """End the QEMU of a guest whose memory is missing or incomplete, and boot the guest again.
 
         Keeps its disks. Does not boot the guest if the disks may be incomplete too.

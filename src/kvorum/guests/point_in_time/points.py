@@ -319,8 +319,8 @@ class PointsInTime:
         while opened.scratch:
             await asyncio.sleep(WATCH_S)
             files = [file.fileno() for file in opened.scratch]
-            room, opened.point.scratch_bytes = await asyncio.to_thread(_space, files)
-            free, total = room.f_bavail * room.f_frsize, room.f_blocks * room.f_frsize
+            space, opened.point.scratch_bytes = await asyncio.to_thread(_space, files)
+            free, total = space.f_bavail * space.f_frsize, space.f_blocks * space.f_frsize
             if free < min(LEAST_FREE * total, LEAST_FREE_BYTES):
                 await asyncio.shield(self._close(opened, self._no_room()))
                 return

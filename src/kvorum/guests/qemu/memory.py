@@ -60,8 +60,8 @@ def memory(config: GuestConfig) -> list[str]:
     """Returns the arguments for the memory's size, the NUMA nodes and the DIMMs."""
     modules = dimms(config)
     base = config.memory_mib - sum(dimm.mib for dimm in modules)
-    room = f",slots={SLOTS},maxmem={_MOST_MIB}M" if "memory" in config.hotplug else ""
-    arguments = ["-m", f"size={base}M{room}"]
+    pluggable = f",slots={SLOTS},maxmem={_MOST_MIB}M" if "memory" in config.hotplug else ""
+    arguments = ["-m", f"size={base}M{pluggable}"]
     for key, node in _nodes(config, base).items():
         arguments += ["-object", _backend(f"ram-{key}", node), "-numa", _numa(key, node)]
     for dimm in modules:

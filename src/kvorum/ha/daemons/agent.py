@@ -24,7 +24,7 @@ from kvorum.ha import reports
 from kvorum.ha.agent import Action, Agent, Job
 from kvorum.ha.changes import read_status
 from kvorum.ha.daemons.facts import GuestFacts
-from kvorum.ha.daemons.link import Grant, Link, Need, Told, connected
+from kvorum.ha.daemons.link import Grant, Link, LogText, Need, connected
 from kvorum.ha.model import ManagerStatus, Mode, Resource, State, Usage, sid_of, vmid_of
 from kvorum.ha.reports import LrmReport
 from kvorum.ha.status_file import FILE as MANAGER_STATUS
@@ -130,7 +130,7 @@ class GuestAgent:
                     before, self._grant = self._grant, message
                     if _extended(before, message) != message:
                         self._changed.set()
-                elif isinstance(message, Told):
+                elif isinstance(message, LogText):
                     self._note(message.text, Severity(message.severity))
         finally:
             self._changed.set()

@@ -22,11 +22,11 @@ from kvorum.ha import changes, reports
 from kvorum.ha.ballots import Ballots
 from kvorum.ha.changes import COMMANDS, parse_record
 from kvorum.ha.config import RESOURCES
-from kvorum.ha.crm import Home, Shown, Transaction, see, write
+from kvorum.ha.crm import Owner, Shown, Transaction, see, write
 from kvorum.ha.daemons import records, takeover, wire
 from kvorum.ha.daemons.cluster import DeviceVote, read_cluster
 from kvorum.ha.daemons.facts import GuestFacts
-from kvorum.ha.daemons.link import Counting, Heard, Link, Subscribe, Told, connected
+from kvorum.ha.daemons.link import Counting, Link, LogText, SeenHeartbeat, Subscribe, connected
 from kvorum.ha.daemons.power_switch import PowerSwitch
 from kvorum.ha.daemons.replicas import replica_used
 from kvorum.ha.fencing import Judge
@@ -114,7 +114,7 @@ class Crm:
                     link.send(Subscribe())
                     self._link = link
                     async for message in link.messages():
-                        if isinstance(message, Heard):
+                        if isinstance(message, SeenHeartbeat):
                             self._judge.hear(wire.unpacked(message.beat), self._clock())
                         elif isinstance(message, Counting) and message.ballots:
                             self._ballots.kept = message.ballots
@@ -215,7 +215,7 @@ class Crm:
         """Write an event to the journal, and an important one also to the cluster's log."""
         self._say(event)
         if self._link is not None and event.kind in LOGGED:
-            self._link.send(Told(f"HA: {sentence(event)}", LOGGED[event.kind]))
+            self._link.send(LogText(f"HA: {sentence(event)}", LOGGED[event.kind]))
 
     def _look(self, file: File | None) -> Shown:
         """Return the state of HA in the store. Raises ``KvorumError`` if the record can't be read."""
@@ -226,7 +226,7 @@ class Crm:
             status,
             file.version if file is not None else 0,
             records.records(self._store),
-            {sid: Home(node, found.version) for sid, (node, found) in homes.items()},
+            {sid: Owner(node, found.version) for sid, (node, found) in homes.items()},
         )
 
     def _nodes(self, shown: Shown) -> dict[str, Node]:

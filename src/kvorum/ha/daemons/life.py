@@ -12,7 +12,7 @@ import msgspec
 
 from kvorum.core import durable
 from kvorum.ha.ballots import Ballot
-from kvorum.ha.heartbeat import Life
+from kvorum.ha.heartbeat import Incarnation
 
 BOOTS = "ha-boots.json"
 """This file is in the node's state directory, so it survives a reboot."""
@@ -43,9 +43,9 @@ class Run(msgspec.Struct, frozen=True):
     """``Lease.watchdog`` of that lease."""
 
     @property
-    def life(self) -> Life:
+    def life(self) -> Incarnation:
         """Return the run in the form that heartbeats use."""
-        return Life(self.boot, self.start)
+        return Incarnation(self.boot, self.start)
 
 
 def begin(state: Path, run: Path) -> Run:

@@ -59,7 +59,7 @@ class Grant(msgspec.Struct, frozen=True, tag="grant"):
     """Why this node does not use the requested short times, as a sentence."""
 
 
-class Heard(msgspec.Struct, frozen=True, tag="heard"):
+class SeenHeartbeat(msgspec.Struct, frozen=True, tag="heard"):
     """From the LRM: a heartbeat that it sent or received."""
 
     beat: WireBeat
@@ -71,14 +71,14 @@ class Counting(msgspec.Struct, frozen=True, tag="counting"):
     ballots: tuple[Ballot, ...]
 
 
-class Told(msgspec.Struct, frozen=True, tag="told"):
+class LogText(msgspec.Struct, frozen=True, tag="told"):
     """From pve-ha-crm: a text for the cluster's log, which pvedaemon writes."""
 
     text: str
     severity: int
 
 
-Message: TypeAlias = Need | Subscribe | Grant | Heard | Counting | Told
+Message: TypeAlias = Need | Subscribe | Grant | SeenHeartbeat | Counting | LogText
 _DECODER: msgspec.json.Decoder[Message] = msgspec.json.Decoder(Message)
 
 

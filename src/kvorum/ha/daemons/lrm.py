@@ -32,7 +32,17 @@ from kvorum.ha.daemons.cluster import Cluster, read_cluster, read_key, wants_sho
 from kvorum.ha.daemons.datagrams import Datagrams
 from kvorum.ha.daemons.disk_check import DiskCheck
 from kvorum.ha.daemons.leaving import LEAVE_S, why_we_end
-from kvorum.ha.daemons.link import MAX_LINE, SOCKET, Counting, Grant, Heard, Link, Need, Subscribe, Told
+from kvorum.ha.daemons.link import (
+    MAX_LINE,
+    SOCKET,
+    Counting,
+    Grant,
+    Link,
+    LogText,
+    Need,
+    SeenHeartbeat,
+    Subscribe,
+)
 from kvorum.ha.daemons.watchdog import DEVICE, Watchdog, open_watchdog
 from kvorum.ha.heartbeat import Beat
 from kvorum.ha.jitter import Jitter
@@ -157,7 +167,7 @@ class Lrm:
                 elif isinstance(message, Subscribe):
                     self._managers.add(link)
                     link.send(Counting(self._kept))
-                elif isinstance(message, Told):
+                elif isinstance(message, LogText):
                     for other in self._links - self._managers:
                         other.send(message)
         finally:
@@ -268,7 +278,7 @@ class Lrm:
 
     def _forward(self, beat: Beat) -> None:
         for link in self._managers:
-            link.send(Heard(wire.packed(beat)))
+            link.send(SeenHeartbeat(wire.packed(beat)))
 
     # The watchdog
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from kvorum.ha.heartbeat import Beat, Life, Report
+from kvorum.ha.heartbeat import Beat, Incarnation, Report
 
 
 class WireBeat(msgspec.Struct, frozen=True, array_like=True):
@@ -47,9 +47,9 @@ def unpacked(beat: WireBeat) -> Beat:
     """Return the heartbeat from plain types."""
     return Beat(
         beat.node,
-        Life(*beat.life),
+        Incarnation(*beat.life),
         beat.number,
-        {node: (Life(boot, start), number) for node, (boot, start, number) in beat.echoes.items()},
+        {node: (Incarnation(boot, start), number) for node, (boot, start, number) in beat.echoes.items()},
         {node: Report(*report, beat.certain.get(node)) for node, report in beat.reports.items()},
         beat.ballot,
         beat.idle,

@@ -18,7 +18,7 @@ from kvorum.ha.changes import read_file, read_status
 from kvorum.ha.config import RESOURCES
 from kvorum.ha.methods.models import AUDIT, Row
 from kvorum.ha.model import sid_of
-from kvorum.ha.node_loss import Loss, Then, node_loss
+from kvorum.ha.node_loss import Loss, OnShutdown, node_loss
 from kvorum.ha.overview import Facts, overview
 from kvorum.ha.prospects import Prospects
 from kvorum.ha.reports import crm_reports, lrm_reports
@@ -85,9 +85,9 @@ class NodeOutlook(TypedDict):
     """Whether the other nodes have a majority of the votes."""
     guests: list[GuestFate]
     """The guests that run on the node, and those that HA has to keep running there."""
-    shutdown: Then
+    shutdown: OnShutdown
     """What happens to its HA guests after an orderly shutdown."""
-    reboot: Then
+    reboot: OnShutdown
 
 
 @method(

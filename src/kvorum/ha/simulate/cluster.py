@@ -223,7 +223,7 @@ class Cluster:
         runs = any(sid in each.running for each in self._machines.values())
         for each in self._machines.values():
             each.running.discard(sid)
-        if runs and live and not sid.startswith("fa:"):  # a test resource starts anew, and may fail
+        if runs and live and not sid.startswith("fa:"):  # a test resource starts again, and may fail
             self._machines[target].running.add(sid)
         self._resources[sid] = replace(self._resources[sid], node=target)
 

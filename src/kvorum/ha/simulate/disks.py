@@ -10,7 +10,7 @@ import math
 from collections.abc import Collection, Iterable
 from typing import TYPE_CHECKING
 
-from kvorum.ha.crm import Home, Transaction
+from kvorum.ha.crm import Owner, Transaction
 from kvorum.ha.round import Takeover
 from kvorum.replication import failover
 from kvorum.replication.failover import Copy, Needs
@@ -26,7 +26,7 @@ RUN_SECONDS = 5.0
 class Disks:
     """The disks of all guests, each on one node, and their replicas."""
 
-    def __init__(self, world: World, homes: Iterable[tuple[str, Home]]) -> None:
+    def __init__(self, world: World, homes: Iterable[tuple[str, Owner]]) -> None:
         self._world = world
         self.volumes = {sid: f"{sid}-0" for sid, _ in homes}
         """The volume in each guest's configuration."""

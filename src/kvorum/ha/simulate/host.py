@@ -11,7 +11,7 @@ from kvorum.ha import agent as lrm
 from kvorum.ha.agent import Action, Agent, Job
 from kvorum.ha.ballots import Ballot
 from kvorum.ha.crm import EMPTY, Shown, Transaction, see, write
-from kvorum.ha.heartbeat import Beat, Life
+from kvorum.ha.heartbeat import Beat, Incarnation
 from kvorum.ha.liveness import Liveness, Question
 from kvorum.ha.manager import decide
 from kvorum.ha.model import ManagerStatus, Mode, Node, NodeState, Resource, Result
@@ -40,7 +40,7 @@ class Host:
     power: bool = True
     frozen: bool = False
     booted: float = 0.0
-    life: Life = field(default_factory=lambda: Life(1, 1))
+    life: Incarnation = field(default_factory=lambda: Incarnation(1, 1))
     liveness: Liveness | None = None
     """The HA daemons, or ``None`` while they are stopped."""
     agent: Agent | None = None
@@ -100,7 +100,7 @@ class Host:
     def boot(self) -> None:
         """Switch the node on."""
         self.power, self.frozen, self.armed = True, False, False
-        self.booted, self.life = self.world.now, Life(self.life.boot + 1, 0)
+        self.booted, self.life = self.world.now, Incarnation(self.life.boot + 1, 0)
         self.running.clear()
         self.inbox.clear()
         self._lease = (0.0, 0.0)
@@ -129,7 +129,7 @@ class Host:
 
     def start_daemons(self) -> None:
         """Start the HA daemons. They know only what is in the store and in /run."""
-        self.life = Life(self.life.boot, self.life.start + 1)
+        self.life = Incarnation(self.life.boot, self.life.start + 1)
         self.liveness = Liveness(
             self.name,
             self.life,

@@ -11,7 +11,7 @@ import itertools
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 
-from kvorum.ha.crm import EMPTY, Home, Record, Shown, Transaction
+from kvorum.ha.crm import EMPTY, Owner, Record, Shown, Transaction
 
 
 def carry_out(change: Transaction, shown: Shown, version: int) -> Shown | None:
@@ -29,7 +29,7 @@ def carry_out(change: Transaction, shown: Shown, version: int) -> Shown | None:
     records |= {node: Record(version, boot) for node, boot in change.fence.items() if node not in records}
     changed = replace(shown, version=version, records=records)
     if change.move:
-        moved = {sid: Home(node, version) for sid, node in change.move.items()}
+        moved = {sid: Owner(node, version) for sid, node in change.move.items()}
         changed = replace(changed, homes={**shown.homes, **moved})
     if change.status is not None:
         changed = replace(changed, status=change.status, status_version=version)

@@ -19,7 +19,7 @@ from functools import partial
 from typing import NoReturn
 
 from kvorum.ha.ballots import Ballot, Ballots
-from kvorum.ha.crm import Home, Shown, Transaction
+from kvorum.ha.crm import Owner, Shown, Transaction
 from kvorum.ha.heartbeat import Beat
 from kvorum.ha.model import Resource
 from kvorum.ha.orders import Order
@@ -78,7 +78,7 @@ class World:
         self.orders: list[Order] = []
         self.moving: dict[str, str] = {}
         """The guests that are paused for a migration, with the source."""
-        homes = {sid: Home(names[n % len(names)], 1) for n, sid in enumerate(self.resources)}
+        homes = {sid: Owner(names[n % len(names)], 1) for n, sid in enumerate(self.resources)}
         self.store = Store(Shown(homes=homes), names)
         self.hosts = {name: Host(name, self, rate=1 + chance.uniform(-0.002, 0.002)) for name in names}
         for host in self.hosts.values():
@@ -97,7 +97,7 @@ class World:
         if self.disks is not None:
             self.store.on_commit = self.disks.committed
         self._off_since: dict[str, float] = {}
-        self._homes: Mapping[str, Home] = {}
+        self._homes: Mapping[str, Owner] = {}
         self._located: dict[str, Resource] = {}
         self._unwell = dict.fromkeys(names, 0.0)
         self._device_side = frozenset[str]()
@@ -264,7 +264,7 @@ class World:
 
     # Guests
 
-    def located(self, homes: Mapping[str, Home]) -> dict[str, Resource]:
+    def located(self, homes: Mapping[str, Owner]) -> dict[str, Resource]:
         """Return the resources with the nodes that have their configurations."""
         if homes is not self._homes:
             self._homes = homes

@@ -283,17 +283,17 @@ def _row(ctx: Context, entry: StorageEntry) -> Row:
 
 
 def _state(state: StorageState) -> Row:
-    entry, room = state.entry, state.status
+    entry, space = state.entry, state.status
     row: Row = {
         "type": entry.type,
         "content": ",".join(entry.content),
         "enabled": not entry.disabled,
         "shared": entry.shared,
-        "active": room is not None and not state.error,
-        **(msgspec.to_builtins(room) if room else {"total": 0, "used": 0, "avail": 0}),
+        "active": space is not None and not state.error,
+        **(msgspec.to_builtins(space) if space else {"total": 0, "used": 0, "avail": 0}),
     }
-    if room and room.total:
-        row["used_fraction"] = room.used / room.total
+    if space and space.total:
+        row["used_fraction"] = space.used / space.total
     if state.error:
         row["error"] = state.error
     if entry.notice:

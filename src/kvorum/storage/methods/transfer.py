@@ -143,8 +143,10 @@ async def download(ctx: Context, p: DownloadParameters) -> Work:
         log.line(f"downloading {shown(p.url)} to {path}")
         arrival = Arrival(path, ctx.service(HalfMade), p.checksum_algorithm, kind.access)
         async with fetching(p.url, p.verify_certificates, proxy, log.progress, may) as (offer, chunks):
-            if offer.size > (room := (await asyncio.to_thread(kind.status_blocking)).avail):
-                raise KvorumError(f"storage '{kind.id}' has {room} bytes free; '{volume}' needs {offer.size}")
+            if offer.size > (space := (await asyncio.to_thread(kind.status_blocking)).avail):
+                raise KvorumError(
+                    f"storage '{kind.id}' has {space} bytes free; '{volume}' needs {offer.size}"
+                )
             length = await arrival.take(chunks)
         await arrival.settle(p.checksum or "")
         log.line(f"download of '{shown(p.url)}' to '{path}' finished: {length} bytes")

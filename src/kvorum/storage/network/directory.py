@@ -59,7 +59,7 @@ class NetworkStorage(DirectoryStorage):
     def status_blocking(self) -> StorageStatus:
         answer = self._mounts.ask(self.mount)
         self._make_folders_once(answer.device)
-        return answer.room
+        return answer.space
 
     def list_blocking(self, vmid: int | None = None, content: Sequence[str] = ()) -> list[Volume]:
         return cast(list[Volume], _blocking(self._call("list_blocking", vmid, tuple(content))))

@@ -81,7 +81,7 @@ class Mounted:
 class Answer(NamedTuple):
     """The state of a mount."""
 
-    room: StorageStatus
+    space: StorageStatus
     device: int
 
 
@@ -178,8 +178,8 @@ class Mounts:
             raise StorageError(f"'{mount.path}' is not mounted")
         command = ("stat", "--file-system", "--format=%S %b %f %a", "--", str(mount.path))
         block, total, free, avail = map(int, self._run(command, ANSWER_DEADLINE_S).split())
-        room = StorageStatus(total=total * block, used=(total - free) * block, avail=avail * block)
-        return Answer(room, found.device)
+        space = StorageStatus(total=total * block, used=(total - free) * block, avail=avail * block)
+        return Answer(space, found.device)
 
     def _prepare(self, mount: Mount) -> None:
         """Mount the directory, unless it is mounted with the current settings."""

@@ -35,7 +35,7 @@ _BATCH = 64
 _BUFFER_BYTES = 1 << 20
 
 
-class Reach(msgspec.Struct, frozen=True, array_like=True):
+class PeerAddress(msgspec.Struct, frozen=True, array_like=True):
     """The numeric address of a node, and the key for the datagrams that it sends."""
 
     address: str
@@ -92,14 +92,14 @@ class DatagramTransport:
         key = _new_key()
         self._cipher = AESGCM(key)
         address, port = self._socket.getsockname()[:2]
-        return msgspec.msgpack.encode(Reach(address, port, key))
+        return msgspec.msgpack.encode(PeerAddress(address, port, key))
 
     def meet(self, reach: Mapping[int, bytes]) -> None:
         """Set the addresses and keys that the members of the ring have sent."""
         self._members = {}
         for nodeid, told in reach.items():
             try:
-                one = msgspec.msgpack.decode(told, type=Reach)
+                one = msgspec.msgpack.decode(told, type=PeerAddress)
                 ipaddress.ip_address(one.address.partition("%")[0])
                 self._members[nodeid] = (one.address, one.port), AESGCM(one.key)
             except (msgspec.MsgspecError, ValueError) as error:

@@ -287,7 +287,7 @@ class StoreClient(Store):
             writer.write(messages.frame(messages.Hello(self._mark)))
             self._writer = writer
             while True:
-                self._told(messages.read_told(await messages.read_frame(reader)))
+                self._told(messages.read_server_message(await messages.read_frame(reader)))
         finally:
             writer.close()
             self._disconnected()
@@ -304,7 +304,7 @@ class StoreClient(Store):
                     )
                 )
 
-    def _told(self, message: messages.Told | messages.Unknown) -> None:
+    def _told(self, message: messages.ServerMessage | messages.Unknown) -> None:
         match message:
             case messages.Unknown():
                 log.debug("ignored a message of pve-cluster, whose version is newer than this program")

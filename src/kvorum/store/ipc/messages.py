@@ -158,12 +158,12 @@ class Holders(msgspec.Struct, frozen=True, array_like=True, tag=9):
     owners: dict[str, str]
 
 
-Asking: TypeAlias = Hello | Transact | PublishValue | Adopt | ReadHistory | Hold
-Told: TypeAlias = Welcome | Snapshot | Changes | Members | Value | Reply | History | Leased | Holders
+ClientMessage: TypeAlias = Hello | Transact | PublishValue | Adopt | ReadHistory | Hold
+ServerMessage: TypeAlias = Welcome | Snapshot | Changes | Members | Value | Reply | History | Leased | Holders
 
 _encoder = msgspec.msgpack.Encoder()
-asking: msgspec.msgpack.Decoder[Asking] = msgspec.msgpack.Decoder(Asking)
-told: msgspec.msgpack.Decoder[Told] = msgspec.msgpack.Decoder(Told)
+asking: msgspec.msgpack.Decoder[ClientMessage] = msgspec.msgpack.Decoder(ClientMessage)
+told: msgspec.msgpack.Decoder[ServerMessage] = msgspec.msgpack.Decoder(ServerMessage)
 
 
 ERRORS: dict[str, Callable[[str], KvorumError]] = {
@@ -183,22 +183,22 @@ class Unknown(msgspec.Struct, frozen=True):
     """The number of the request, if it is one."""
 
 
-def read_asking(data: bytes) -> Asking | Unknown:
+def read_asking(data: bytes) -> ClientMessage | Unknown:
     """Decode a client's message. Raises ``msgspec.MsgspecError`` and ``ValueError`` for invalid data."""
     try:
         return asking.decode(data)
     except msgspec.ValidationError:
-        if (unknown := _unknown(data, Asking)) is None:
+        if (unknown := _unknown(data, ClientMessage)) is None:
             raise
         return unknown
 
 
-def read_told(data: bytes) -> Told | Unknown:
+def read_server_message(data: bytes) -> ServerMessage | Unknown:
     """Decode a server's message. Raises like ``read_asking``."""
     try:
         return told.decode(data)
     except msgspec.ValidationError:
-        if (unknown := _unknown(data, Told)) is None:
+        if (unknown := _unknown(data, ServerMessage)) is None:
             raise
         return unknown
 
@@ -225,7 +225,7 @@ def error_name(error: KvorumError) -> str:
     return "error"
 
 
-def frame(message: Asking | Told) -> bytes:
+def frame(message: ClientMessage | ServerMessage) -> bytes:
     """Returns the message with its length in front."""
     data = _encoder.encode(message)
     return len(data).to_bytes(4, "big") + data

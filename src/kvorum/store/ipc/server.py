@@ -189,11 +189,11 @@ class Server:
                 if client.queued:
                     client.send()
 
-    def _broadcast(self, message: stream.Told) -> None:
+    def _broadcast(self, message: stream.ServerMessage) -> None:
         for client, data in self._framed(message):
             client.send(data)
 
-    def _framed(self, message: stream.Told) -> Iterator[tuple[_Client, bytes]]:
+    def _framed(self, message: stream.ServerMessage) -> Iterator[tuple[_Client, bytes]]:
         whole: bytes | None = None
         public: bytes | None = None
         for client in self._clients:
@@ -208,7 +208,7 @@ class Server:
 
     def _greet(self, client: _Client, mark: bytes) -> None:
         driver = self._driver
-        messages: list[stream.Told] = [stream.Welcome(driver.node, driver.version, driver.root)]
+        messages: list[stream.ServerMessage] = [stream.Welcome(driver.node, driver.version, driver.root)]
         if mark != driver.root:
             start = next(
                 (i for i in range(len(self._backlog) - 1, -1, -1) if self._backlog[i][0] == mark), None
@@ -227,9 +227,9 @@ class Server:
             client.send(stream.frame(message if client.private else _public(message, self._driver.node)))
         client.ready = True
 
-    def _snapshot(self) -> list[stream.Told]:
+    def _snapshot(self) -> list[stream.ServerMessage]:
         driver = self._driver
-        parts: list[stream.Told] = []
+        parts: list[stream.ServerMessage] = []
         files: list[File] = []
         size = 0
         for file in driver.tree.files():
@@ -263,7 +263,7 @@ class Server:
                 task.cancel()
             writer.transport.abort()
 
-    def _asked(self, client: _Client, message: stream.Asking | stream.Unknown) -> None:
+    def _asked(self, client: _Client, message: stream.ClientMessage | stream.Unknown) -> None:
         if isinstance(message, stream.Hello):
             self._greet(client, message.mark)
             return
@@ -313,7 +313,7 @@ def _size(message: stream.Changes) -> int:
     return 64 + sum(len(change.file.data) if change.file else 0 for change in message.changes)
 
 
-def _public(message: stream.Told, node: str) -> stream.Told:
+def _public(message: stream.ServerMessage, node: str) -> stream.ServerMessage:
     """Returns the message without what only root of ``node`` may see."""
     match message:
         case stream.Changes(version, mark, changes):

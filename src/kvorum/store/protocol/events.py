@@ -117,7 +117,7 @@ class TimerExpired(msgspec.Struct, frozen=True):
     number: int
 
 
-class Tell(msgspec.Struct, frozen=True):
+class PublishLocal(msgspec.Struct, frozen=True):
     """A local caller publishes a value, which is kept in memory only, for ``ttl`` seconds."""
 
     key: str
@@ -140,7 +140,7 @@ Event: TypeAlias = (
     | RequestOverdue
     | Claim
     | TimerExpired
-    | Tell
+    | PublishLocal
 )
 
 
@@ -157,7 +157,7 @@ class SendDatagram(msgspec.Struct, frozen=True):
     frame: bytes
 
 
-class Meet(msgspec.Struct, frozen=True):
+class SetPeers(msgspec.Struct, frozen=True):
     """Replace the members that datagrams can reach: node id to address and key."""
 
     reach: dict[int, bytes]
@@ -285,7 +285,7 @@ class Note(msgspec.Struct, frozen=True):
 Effect: TypeAlias = (
     Multicast
     | SendDatagram
-    | Meet
+    | SetPeers
     | Persist
     | Answer
     | Changed

@@ -30,10 +30,10 @@ from kvorum.store.protocol.events import (
     Note,
     Outcome,
     Published,
+    PublishLocal,
     Request,
     RequestOverdue,
     Status,
-    Tell,
     TimerExpired,
 )
 from kvorum.store.protocol.leases import Leases
@@ -144,7 +144,7 @@ class Replica:
                 self._withdrawal.leave(
                     f"{reason}; this node is read-only until its disk can be written to again"
                 )
-            case Cancel() | RequestOverdue() | Tell() | Claim():
+            case Cancel() | RequestOverdue() | PublishLocal() | Claim():
                 self._asked(event)
 
     # Views
@@ -168,7 +168,7 @@ class Replica:
             self._view_change.write_together()
             self._view_change.leave_group(event.reason, changing=False, patience=REJOIN_AFTER)
         elif self.phase is not Phase.ALONE:
-            self._withdrawal.rejoin_anew(event.reason)
+            self._withdrawal.leave_and_rejoin(event.reason)
 
     def _timer_expired(self) -> None:
         """Refuse requests: the store has been read-only for too long to let them wait."""
@@ -196,14 +196,14 @@ class Replica:
         else:
             self._requests.add(request)
 
-    def _asked(self, event: Cancel | RequestOverdue | Tell | Claim) -> None:
+    def _asked(self, event: Cancel | RequestOverdue | PublishLocal | Claim) -> None:
         match event:
             case Cancel(request_id):
                 self._outbox.effects += self._requests.cancel(request_id)
             case RequestOverdue():
                 if self._replication is not None:
                     self._replication.sequencer.repeat_lost(self._requests)
-            case Tell(key, value, ttl):
+            case PublishLocal(key, value, ttl):
                 if self.phase is Phase.ALONE:
                     self._outbox.effects.append(Published(self._state.name, key, value, ttl))
                 else:

@@ -25,7 +25,7 @@ from msgspec.structs import replace
 
 from kvorum.store.protocol import messages, views, wire
 from kvorum.store.protocol.entries import Applied
-from kvorum.store.protocol.events import Changed, Leave, Meet, MembersChanged, Status
+from kvorum.store.protocol.events import Changed, Leave, MembersChanged, SetPeers, Status
 from kvorum.store.protocol.member_state import MemberState
 from kvorum.store.protocol.messages import Ballot, Tag, View
 from kvorum.store.protocol.view_change_round import ViewChangeRound
@@ -187,7 +187,7 @@ class ViewChange:
         self._wire.use(version)
         verdict, history = self._round.judge(self._ballots)
         self.phase = Phase.SYNCING
-        self._outbox.effects.append(Meet(self._round.reach))
+        self._outbox.effects.append(SetPeers(self._round.reach))
         if not verdict.count.quorate:
             self._direct = False
         if verdict.newest.number > self._state.view.number:

@@ -28,7 +28,7 @@ class Withdrawal:
         if self.withdrawn:
             return
         if pause > stall.PAUSE_SECONDS and self._view_change.phase is not Phase.ALONE:
-            self.rejoin_anew(f"the store was paused for {pause:.1f} s and is joining its group again")
+            self.leave_and_rejoin(f"the store was paused for {pause:.1f} s and is joining its group again")
         elif late:
             self.leave(
                 f"this node's disk has not completed a write for {late:.0f} s, so the node is read-only "
@@ -44,7 +44,7 @@ class Withdrawal:
             self.withdrawn = True
             self._state.outbox.effects.append(Withdraw(reason))
 
-    def rejoin_anew(self, reason: str) -> None:
+    def leave_and_rejoin(self, reason: str) -> None:
         """Leave the group, and rejoin it as soon as the disk has written everything."""
         self.leave(reason, patience=REJOIN_AFTER, changing=True)
         self.rejoin()

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from kvorum.cluster.rename.names import Former, hosts, present_name, read_former, renamed, with_former
+from kvorum.cluster.rename.names import FormerName, hosts, present_name, read_former, renamed, with_former
 from kvorum.cluster.rename.refusals import Facts, rename_refusals
 from kvorum.corosync import ConfiguredNode, new_cluster
 from kvorum.store.rename_marker import listed_name, naming_text
@@ -67,11 +67,11 @@ def test_etc_hosts_keeps_addresses_domains_comments_and_other_names() -> None:
 
 
 def test_a_former_name_leads_to_the_present_one_until_it_is_taken_anew() -> None:
-    text = with_former("[]", Former("n3", "hp", 1, "root@pam"))
-    text = with_former(text, Former("hp", "server", 2, "root@pam"))
+    text = with_former("[]", FormerName("n3", "hp", 1, "root@pam"))
+    text = with_former(text, FormerName("hp", "server", 2, "root@pam"))
     assert present_name(text, "n3") == present_name(text, "hp") == "server"
     assert present_name(text, "n1") == "n1"
-    back = with_former(text, Former("server", "n3", 3, "root@pam"))
+    back = with_former(text, FormerName("server", "n3", 3, "root@pam"))
     assert [row.old for row in read_former(back)] == ["hp", "server"]
     assert present_name(back, "server") == present_name(back, "hp") == present_name(back, "n3") == "n3"
     assert read_former("nonsense") == () and present_name("nonsense", "n3") == "n3"

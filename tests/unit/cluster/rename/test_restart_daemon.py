@@ -26,7 +26,7 @@ async def test_the_restart_waits_for_a_change_that_began_meanwhile(monkeypatch: 
     monkeypatch.setattr(restart_daemon, "Systemd", Systemd)
     changing = asyncio.Lock()
     async with changing:  # such as ``pvecm leave``
-        restart_daemon.daemon_anew(0.0, changing)
+        restart_daemon.restart_daemon(0.0, changing)
         for _ in range(20):
             await asyncio.sleep(0)
         assert not restarted.is_set()
