@@ -1,5 +1,8 @@
-"""What all tests share: hypothesis judges by what it finds, never by how long a loaded machine takes, and
-tests that use nodes or take long are marked (``lanes.py``, ``make unit``)."""
+"""Configures all tests.
+
+Hypothesis has no deadline, because a loaded machine must not fail a test. Tests that use the shared lab or
+take long get a marker (see ``lanes.py`` and ``make unit``).
+"""
 
 from pathlib import Path
 
@@ -33,7 +36,7 @@ _SLOW = {UNIT / folder / f"test_{name}.py" for folder, names in SLOW.items() for
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark before ``-m`` chooses."""
+    """Adds the markers before ``-m`` selects tests."""
     for item in items:
         if "session_lab" in getattr(item, "fixturenames", ()):
             item.add_marker("shared_lab")

@@ -1,15 +1,19 @@
-"""Runs the tests in three lanes beside each other, as ``make test`` does: most of them wait for nodes, not
-for the processor.
+"""Runs the tests in three parallel lanes for ``make test``.
 
-The first lane has what needs no nodes (unit, sim, and the page on a server of the tests' own), the second the
-tests that share one lab of three nodes, the third labs of the tests' own, rings of corosync and guests
-without a node. A marker of tests/conftest.py divides the tests of ``tests/lab``, so that none is lost.
+Most tests wait for nodes, not for the processor. The lanes are:
 
-The first lane's report is shown as it comes, the others' when those before them have ended (until then look
-into build/shared-lab.log and build/own-labs.log). Lab and page tests that failed then run once more, alone
-and on a fresh lab (``second_chance.py``). The last line sums all up in pytest's form. The status is 0 only if
-each lane's is, or each failure was a lab or page test's that passed the second time. A signal to end is
-passed on, and each lane takes its labs down first.
+- tests that need no nodes (unit, sim, and the page on a test server);
+- tests that share one lab of three nodes;
+- tests with their own lab, a Corosync ring, or guests without a node.
+
+A marker from tests/conftest.py splits ``tests/lab`` between the last two lanes, so no test is left out.
+
+The first lane's report is shown live. Each other report is shown when the lanes before it have ended; until
+then, see build/shared-lab.log and build/own-labs.log. Failed lab and page tests then run once more, alone and
+on a fresh lab (``second_chance.py``). The last line is a summary in pytest's format.
+
+The exit status is 0 only if all lanes passed, or if every failure was a lab or page test that passed the
+second time. SIGTERM is forwarded to the lanes, which take their labs down before they exit.
 """
 
 from __future__ import annotations
@@ -32,11 +36,11 @@ import second_chance
 NODES = "tests/lab"
 """The folder of the tests that need nodes; all others run in the first lane."""
 LANES = {"no-nodes": "", "shared-lab": "shared_lab", "own-labs": "not shared_lab"}
-"""Each lane's name, and whose turn it is by the marker that tests/conftest.py sets."""
+"""Maps each lane's name to the marker expression that selects its tests (see tests/conftest.py)."""
 
 
 def main(folders: Sequence[str], build: Path) -> int:
-    """Run the tests below ``folders``, with reports in ``build``; a status that isn't 0, if any."""
+    """Runs the tests below ``folders`` and returns the exit status. Writes the reports to ``build``."""
     begun = time.monotonic()
     running: list[subprocess.Popen[bytes]] = []
     told = False
@@ -59,7 +63,7 @@ def main(folders: Sequence[str], build: Path) -> int:
         reports = [None, *(files.enter_context((build / f"{run.name}.log").open("w+b")) for run in runs[1:])]
         for run, report in zip(runs, reports, strict=True):
             running.append(_start([*run.options, *_chosen(run.name, folders)], report))
-            if told:  # while it was started
+            if told:  # the signal arrived while this lane was starting
                 end(signal.SIGTERM, None)
         for run, lane, report in zip(runs, running, reports, strict=True):
             if report:
@@ -82,14 +86,14 @@ def main(folders: Sequence[str], build: Path) -> int:
 
 
 def _chosen(lane: str, folders: Sequence[str]) -> list[str]:
-    """The arguments by which pytest finds a lane's tests."""
+    """Returns the pytest arguments that select a lane's tests."""
     if marker := LANES[lane]:
         return [f"-m={marker}", NODES]
     return [folder for folder in folders if folder != NODES]
 
 
 def _counts(result: Path) -> Counter[str]:
-    """How many tests of a lane came to what; nothing when it did not come to its end."""
+    """Counts a lane's tests by outcome. The result is empty if the lane did not finish."""
     try:
         suites = list(ElementTree.parse(result).iter("testsuite"))
     except (OSError, ElementTree.ParseError):
@@ -101,7 +105,7 @@ def _counts(result: Path) -> Counter[str]:
 
 
 def _summary(lanes: Sequence[Counter[str]], took_s: float, unstable: int) -> str:
-    """All lanes' counts in the form of pytest's last line; ``unstable`` failures passed the second time."""
+    """Formats all lanes' counts like pytest's last line. ``unstable`` failures passed the second time."""
     counts = sum(lanes, Counter())
     if unstable:
         counts.update(passed=counts["failed"] + counts["error"], rerun=unstable)
@@ -115,7 +119,7 @@ def _summary(lanes: Sequence[Counter[str]], took_s: float, unstable: int) -> str
 
 
 def _start(arguments: Sequence[str], report: IO[bytes] | None) -> subprocess.Popen[bytes]:
-    """Start pytest. It may write bytecode: the tests start Python hundreds of times."""
+    """Starts pytest and lets it write bytecode, because the tests start Python hundreds of times."""
     pytest = str(Path(sys.executable).with_name("pytest"))
     argv = [pytest, "--durations=40", "--durations-min=8", *arguments]
     said = subprocess.STDOUT if report else None
@@ -124,7 +128,7 @@ def _start(arguments: Sequence[str], report: IO[bytes] | None) -> subprocess.Pop
 
 
 def _show(report: IO[bytes], lane: subprocess.Popen[bytes]) -> int:
-    """Show a lane's report, also what it has yet to say, and return its status."""
+    """Prints a lane's report until the lane ends, and returns its exit status."""
     shown = 0
     while True:
         status = lane.poll()
@@ -135,7 +139,7 @@ def _show(report: IO[bytes], lane: subprocess.Popen[bytes]) -> int:
         elif status is not None:
             return status
         else:
-            time.sleep(0.2)  # a file that grows has no event for us
+            time.sleep(0.2)  # poll: there is no event for a growing file
 
 
 if __name__ == "__main__":

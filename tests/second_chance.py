@@ -49,14 +49,14 @@ class Run:
         self._failed.unlink(missing_ok=True)
 
     def failed(self) -> list[str]:
-        """The node ids of the tests that failed, as pytest takes them."""
+        """Returns the pytest node ids of the failed tests."""
         try:
             return list(json.loads(self._failed.read_text()))
         except (OSError, ValueError):
             return []
 
     def cause(self, test: str) -> str:
-        """The first failure's message of a test, in one line."""
+        """Returns the message of a test's first failure as one line."""
         plain, bracket, parameters = test.partition("[")
         path, *classes, name = plain.split("::")
         module = ".".join([path.removesuffix(".py").replace("/", "."), *classes])
@@ -72,12 +72,12 @@ class Run:
 
 
 def worth_it(lanes: Sequence[Run], statuses: Sequence[int]) -> list[str]:
-    """The failed tests that deserve a second run; none when the whole stays red whatever they do."""
+    """Returns the failed tests to run again; none if the run fails even when they pass."""
     if any(status not in (0, TESTS_FAILED) for status in statuses):
         return []
     failed = [test for lane in lanes for test in lane.failed()]
     for lane, status in zip(lanes, statuses, strict=True):
-        if status and not lane.failed():  # it failed by something that is no test
+        if status and not lane.failed():  # the lane failed outside any test
             return []
     if not all(test.startswith(REPEATED) and "::" in test for test in failed):
         return []
@@ -90,7 +90,7 @@ def _cause(lanes: Sequence[Run], test: str) -> str:
 
 
 def report(lanes: Sequence[Run], unstable: Sequence[str]) -> str:
-    """The lines that name the unstable tests, each with the cause of its first failure."""
+    """Formats the list of unstable tests, each with the cause of its first failure."""
     lines = ["", f"--- unstable: {len(unstable)} failed first and passed alone. Mend them next:"]
     for test in unstable:
         lines.append(f"UNSTABLE {test} - {_cause(lanes, test)}")

@@ -1,6 +1,6 @@
-"""What would tell where the package was built: this machine's registries, proxies, certificates and places.
+"""Collects strings that would reveal the build machine: its registries, proxies, certificates and paths.
 
-All of it is looked up when the test runs, so that nothing of it stands in the repository.
+They are looked up when the test runs, so that none of them is in the repository.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ PUBLIC = {
     "localhost",
     "127.0.0.1",
 }
-"""Hosts that say nothing of the builder."""
+"""Hosts that reveal nothing about the build machine."""
 SHORTEST = 5
 """A shorter text would be found by chance."""
 OWN_CERTIFICATES = Path("/usr/local/share/ca-certificates")
@@ -35,14 +35,14 @@ VARIABLES = re.compile(
 
 
 def all_of(repository: Path) -> set[str]:
-    """Every text that must not be in the package."""
+    """Returns every string that must not be in the package."""
     places = {str(repository), "/tmp/source", "/tmp/ca.crt", "/opt/builder"}
     told = {*settings(), *certificates()}
     return {text for text in {*places, *told} if len(text) >= SHORTEST and text not in PUBLIC}
 
 
 def settings() -> Iterator[str]:
-    """Hosts and places in the settings of pip, npm and apt and in the environment."""
+    """Yields the hosts and paths in the environment and in the settings of pip, npm and apt."""
     values = [value for name, value in os.environ.items() if VARIABLES.match(name)]
     pip = [sys.executable, "-m", "pip", "config", "list"]
     values += subprocess.run(pip, capture_output=True, text=True, check=True).stdout.splitlines()
@@ -59,7 +59,7 @@ def settings() -> Iterator[str]:
 
 
 def certificates() -> Iterator[str]:
-    """The names in certificates that were added to this machine's."""
+    """Yields the names in the CA certificates that were added to this machine."""
     for path in OWN_CERTIFICATES.rglob("*.crt"):
         for certificate in x509.load_pem_x509_certificates(path.read_bytes()):
             for kind in (NameOID.COMMON_NAME, NameOID.ORGANIZATION_NAME):

@@ -1,6 +1,6 @@
-"""The cases of the walk over a cluster's changes: a change, a point at which a daemon stands still, a fault.
+"""Lists the fault cases for cluster changes: a change, a point at which a daemon pauses, and a fault.
 
-T is the node that makes the change, P the other one that has a part in it.
+T is the node that makes the change. P is the other node involved.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ FOLLOWED = (
     "after corosync reloads",
 )
 LISTED_ANEW = ("before it is listed anew", "after it is listed anew")
-"""The second version of another address on link 0, whose first one drops the node."""
+"""The second write of an address change on link 0. The first write drops the node; this one adds it again."""
 CHANGES = (
     "create",
     "join one",
@@ -33,7 +33,7 @@ CHANGES = (
     "delnode",
     "leave two",
 )
-"""In the order in which each finds what the one before has left."""
+"""Ordered so that each change starts from the state that the previous one left."""
 WAITING = ("join one", "address two", "join", "address", "leave", "leave two")
 
 
@@ -43,19 +43,19 @@ class Case:
 
     change: str
     at: str
-    """Which of the two stands still: T or P."""
+    """The node that pauses: T or P."""
     point: str
     fault: str
     """``cut T``, ``cut P`` or ``partition``."""
     late: bool = False
-    """The fault ends only when the command has."""
+    """Whether the fault lasts until the command has ended."""
 
     def __str__(self) -> str:
         return f"{self.change}: {self.fault}{' to its end' if self.late else ''}, {self.at} {self.point}"
 
 
 def cases(change: str) -> Iterator[Case]:
-    """Every case of a change."""
+    """Yields every case of a change."""
     plan = {"create": CREATE, "join": JOIN, "leave": LEAVE}.get(change.split()[0])
     points = [("T", f"{side} {step}") for step in plan.steps for side in ("before", "after")] if plan else []
     match change.split()[0]:
@@ -80,9 +80,9 @@ def cases(change: str) -> Iterator[Case]:
 
 
 def sample(seed: int, count: int, changes: Sequence[str] = CHANGES) -> list[Case]:
-    """Some cases by a seed, of as many changes as can be, in the order of ``CHANGES``; none lasts minutes.
+    """Picks short cases by ``seed``, each of a different change, in the order of ``CHANGES``.
 
-    A node that joins or leaves waits a minute for others that stay away, as does another address.
+    A join, a leave or an address change waits a minute for absent nodes, so its fault always ends early.
     """
     chance = random.Random(seed)
     chosen = sorted(chance.sample(range(len(changes)), min(count, len(changes))))
@@ -91,7 +91,7 @@ def sample(seed: int, count: int, changes: Sequence[str] = CHANGES) -> list[Case
 
 
 def every(seed: int, change: str) -> list[Case]:
-    """All cases of a change; the seed says which faults last to the command's end."""
+    """Returns all cases of a change. ``seed`` decides which faults last until the command ends."""
     chance = random.Random(seed)
     return [_timed(case, chance) for case in cases(change)]
 

@@ -1,7 +1,7 @@
-"""Walks the steps of a cluster's changes on real nodes: a fault at one of them, then everything is looked at.
+"""Injects a fault at one step of a cluster change on real nodes, then checks all nodes.
 
-Afterwards the change must be wholly in or wholly out on every node, and a second try must work. What is
-walked is in ``change_cases.py``, how a daemon is held in ``held.py``.
+The change must be fully applied or fully reverted on every node, and a retry must work. ``change_cases.py``
+lists the cases; ``held.py`` pauses the daemon.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from lab_cluster import FINGERPRINT, Cluster, address
 from kvorum.lab import LabError
 
 WHOLE_S = 120.0
-"""How long after the fault's end everything may take to be whole."""
+"""The time that the nodes have to become consistent after the fault has ended."""
 COMMAND_S = 240.0
 SHORT_S = 3.0
-"""A partition that corosync notices and a command outlives."""
+"""The length of a partition that Corosync notices and a command survives."""
 SECOND = """[Unit]
 Description=Another address of this machine
 Before=corosync.service
@@ -33,7 +33,7 @@ ExecStart=/usr/sbin/ip address replace {0}/25 dev eth0
 WantedBy=multi-user.target
 """
 TRY = "date 2>/dev/null > /etc/pve/walked-$(hostname) && rm /etc/pve/walked-$(hostname)"
-"""Whether /etc/pve can be written."""
+"""Succeeds if /etc/pve is writable."""
 
 LOOK = """
 import json, os, re, subprocess
@@ -73,7 +73,7 @@ print(json.dumps({
 
 @dataclass
 class Walk:
-    """A lab of three nodes, and who of them is in n1's cluster."""
+    """A lab of three nodes. ``members`` lists the nodes in n1's cluster."""
 
     cluster: Cluster
     members: list[str] = field(default_factory=list)
@@ -94,7 +94,7 @@ class Walk:
     # One case
 
     def carry_out(self, case: Case) -> str:
-        """Make the fault, look at all nodes, try again, look again; returns what the first try said."""
+        """Injects the fault, checks all nodes and retries if needed. Returns the first attempt's output."""
         self.bring(case.change)
         doer, other = self.roles(case.change)
         before = self._state(self.look(doer))
@@ -108,11 +108,11 @@ class Walk:
             if case.late:
                 _ended(told)
             elif case.fault == "partition":
-                time.sleep(SHORT_S)  # the fault itself: it lasts so long
+                time.sleep(SHORT_S)  # the duration of the fault
             self._mend(case, doer, other)
             status, said = _ended(told)
         if case.fault == "cut T":
-            status = None  # of the power cut, not of the command
+            status = None  # the status came from the power cut, not from the command
         done = self.whole(case, doer, before)
         if status == 0:
             assert done, f"{case}: it said that it is done, and it is not: {said}"
@@ -128,7 +128,7 @@ class Walk:
         return said
 
     def roles(self, change: str) -> tuple[str, str]:
-        """Who makes the change, and the other."""
+        """Returns the node that makes the change and the other node involved."""
         match change:
             case "create":
                 return ("n3" if self.members else "n1"), ""
@@ -140,7 +140,7 @@ class Walk:
                 return "n1", "n2"
 
     def command(self, change: str, doer: str, other: str) -> list[str]:
-        """What is run on ``doer``; a join goes by a token and by a password in turns."""
+        """Returns the command to run on ``doer``. Joins alternate between a token and a password."""
         lab = self.cluster.lab
         links = [word for n in (0, 1) for word in (f"--link{n}", address(lab, doer, n))]
         match change.split()[0]:
@@ -179,7 +179,7 @@ class Walk:
         return 3 - int(self.look(node)["votes"][node])
 
     def _said(self, node: str, argv: list[str]) -> tuple[int | None, str]:
-        """Run a command; ``None`` instead of its status when the node's power went."""
+        """Runs a command and returns its status and output. The status is ``None`` after a power cut."""
         try:
             done = self.cluster.run(node, *argv, timeout_s=COMMAND_S)
         except LabError as error:
@@ -204,15 +204,15 @@ class Walk:
             case "partition":
                 self.cluster.lab.heal()
 
-    # What is looked at
+    # Checks
 
     def look(self, node: str) -> dict[str, object]:
-        """What a node is now, by its files and its corosync."""
+        """Returns a node's state according to its files and its Corosync."""
         seen: dict[str, object] = json.loads(self.cluster.say(node, "python3", "-c", LOOK))
         return seen
 
     def whole(self, case: Case, doer: str, before: object) -> bool:
-        """Wait until the change is wholly in, or wholly out, on every node; whether it is in."""
+        """Waits until the change is fully applied or reverted on every node. Returns True if applied."""
         nodes = ["n1", "n2"] if case.change == "delnode" else ["n1", "n2", "n3"]
         until = time.monotonic() + WHOLE_S
         while True:
@@ -226,7 +226,7 @@ class Walk:
             assert time.monotonic() < until, f"{case}: neither in nor out after {WHOLE_S:g} s:\n{said}"
 
     def _cluster_of(self, case: Case, node: str, doer: str, done: bool) -> set[str]:
-        """The members that a node should list; empty: it should be one of its own."""
+        """Returns the members that a node should list; none if it should be standalone."""
         members, kind = set(self.members), case.change.split()[0]
         if node == doer:
             match kind, done:
@@ -243,13 +243,13 @@ class Walk:
         return members
 
     def _state(self, seen: dict[str, object]) -> object:
-        """What a change of votes or of an address changes."""
+        """Returns the votes and addresses from a node's state."""
         return seen["votes"], seen["addresses"]
 
     def _fits(
         self, case: Case, node: str, doer: str, seen: dict[str, object], before: object, done: bool
     ) -> bool:
-        """Whether what a node is, is what it should be if the change is in (``done``) or out."""
+        """Checks a node's state against the expected one: the change applied (``done``) or reverted."""
         kind, members = case.change.split()[0], self._cluster_of(case, node, doer, done)
         if seen["unfinished"] or not (seen["daemons"] and seen["certificate"] and seen["quorate"]):
             return False
@@ -268,7 +268,7 @@ class Walk:
     # From one case to the next
 
     def bring(self, change: str) -> None:
-        """Make the cluster that the change begins with."""
+        """Sets up the cluster that the change starts from."""
         wanted = {
             "create": self.members if not self.members else ["n1", "n2"],
             "join one": ["n1"],

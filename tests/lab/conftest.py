@@ -1,7 +1,7 @@
-"""The lab for tests: three real nodes for the whole run, healed after each test.
+"""Fixtures for the lab tests. Three real nodes serve the whole run and are recovered after each test.
 
-KVORUM_LAB_ROOT names a Debian root file system to use instead of the cached one; KVORUM_LAB_DEB what
-``--deb`` would. A lab of the tests has its own places, so that a developer's running lab is left alone.
+KVORUM_LAB_ROOT names a Debian root file system to use instead of the cached one. KVORUM_LAB_DEB works like
+``--deb``. Test labs have their own directories, so they leave a developer's running lab alone.
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ from kvorum.lab.vm_image import VmImage, build
 
 
 def pytest_configure() -> None:
-    """A run that is told to end takes its labs down first, as it does for Ctrl-C."""
+    """Handles SIGTERM like Ctrl-C, so that the run takes its labs down first."""
 
     def interrupt(number: int, frame: FrameType | None) -> None:
-        signal.signal(signal.SIGTERM, signal.SIG_IGN)  # a second one must not keep the labs up
+        signal.signal(signal.SIGTERM, signal.SIG_IGN)  # a second signal must not interrupt the clean-up
         raise KeyboardInterrupt
 
     signal.signal(signal.SIGTERM, interrupt)
@@ -41,7 +41,7 @@ def pytest_configure() -> None:
 
 @pytest.fixture(scope="session")
 def lab_host() -> None:
-    """Skips where no lab can run, with the reason."""
+    """Skips the test, with the reason, if this machine can't run a lab."""
     if lacking := needs.missing(needs.look()):
         pytest.skip(lacking)
 
@@ -69,14 +69,14 @@ def formed(session_lab: Lab) -> Cluster:
 
 @pytest.fixture
 def cluster(formed: Cluster, lab: Lab) -> Cluster:
-    """The cluster, whole and quorate when the test begins."""
+    """The cluster, with all nodes online and quorate when the test begins."""
     formed.settled()
     return formed
 
 
 @pytest.fixture
 def clients_in_the_lab(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """Clients built on requests reach the nodes: their connections begin in the lab's own network."""
+    """Lets clients based on ``requests`` reach the nodes by opening their sockets in the lab's network."""
 
     def through_the_lab(target: tuple[str, int], timeout: Any = None, **_: object) -> socket.socket:
         plain = cluster.lab.socket()
@@ -95,7 +95,7 @@ _VMIDS = itertools.count(8100)
 
 @pytest.fixture
 def guest(cluster: Cluster) -> Iterator[Maker]:
-    """Creates guests that are gone after the test: ``guest(node, *settings)`` returns the id."""
+    """Creates guests that are removed after the test: ``guest(node, *settings)`` returns the id."""
     made = []
 
     def make(node: str, *settings: str) -> int:
@@ -118,7 +118,7 @@ _FAILED = pytest.StashKey[bool]()
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Note a failure where fixtures find it."""
+    """Records a failure in the item's stash, where fixtures can read it."""
     report = yield
     if report.failed:
         item.stash[_FAILED] = True
@@ -136,9 +136,9 @@ async def face(tmp_path: Path) -> AsyncIterator[Face]:
 def make_lab(
     lab_host: None, tmp_path: Path, request: pytest.FixtureRequest
 ) -> Iterator[Callable[[Plan], Lab]]:
-    """Makes a lab of the test's own (one), and takes it down whatever happens.
+    """Creates one lab for this test alone, and always takes it down.
 
-    After a failure its machines' journals are printed, for they go with the lab.
+    Prints the machines' journals after a failure, because they are deleted with the lab.
     """
     with _making(tmp_path / "lab", lambda: request.node.stash.get(_FAILED, False)) as make:
         yield make
@@ -146,7 +146,7 @@ def make_lab(
 
 @pytest.fixture(scope="module")
 def make_module_lab(lab_host: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[..., Lab]]:
-    """The same for all tests of a module; ``roots`` are other root file systems than the checkout's."""
+    """Like ``make_lab``, for all tests of a module. ``roots`` replaces the checkout's root file systems."""
     with _making(tmp_path_factory.mktemp("lab")) as make:
         yield make
 

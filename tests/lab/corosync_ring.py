@@ -1,15 +1,15 @@
-"""A real Corosync cluster on this machine, without systemd and without changing anything else.
+"""Runs a real Corosync cluster on this machine, without systemd and without changing the host.
 
-Each node is a corosync process with a network namespace of its own (Corosync's sockets are abstract, so they
-belong to it) and a mount namespace with its own /etc/corosync, /var/lib/corosync, /var/log and /run. The
-nodes hang on one bridge, in a namespace of its own. /dev/shm is shared: libqb's names carry process ids.
-So a client may live in the test's own process: it only has to be opened inside the node's network namespace.
+Each node is a corosync process in its own network namespace, which also isolates Corosync's abstract sockets.
+A mount namespace gives it its own /etc/corosync, /var/lib/corosync, /var/log and /run. A bridge in another
+namespace connects the nodes. /dev/shm can be shared, because libqb's names contain process ids. So a client
+can run in the test's process if it is opened inside the node's network namespace:
 
     with corosync_ring(3) as ring:
         with ring.inside(1):
             cpg = Cpg(...)
 
-Needs root; ``unavailable()`` says in a sentence what is missing.
+Needs root. ``unavailable()`` returns what is missing.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ exec "$(command -v corosync)" -f
 
 
 def unavailable() -> str:
-    """Say why a ring can't be made here, as a sentence; empty when it can."""
+    """Returns the reason why a ring can't run on this machine, or an empty string."""
     if os.geteuid() != 0:
         return "a corosync ring needs root (network and mount namespaces)"
     for program in ("corosync", "ip", "unshare", "nsenter"):
@@ -97,7 +97,7 @@ class Ring:
 
     @contextlib.contextmanager
     def inside(self, number: int) -> Iterator[None]:
-        """Let this thread open handles on a node's corosync; what is opened stays with that node."""
+        """Enters a node's network namespace in this thread. Handles opened there stay with that node."""
         with Path("/proc/thread-self/ns/net").open() as home:
             with Path(f"/run/netns/{self.nodes[number].netns}").open() as there:
                 _setns(there.fileno())
@@ -107,7 +107,10 @@ class Ring:
                 _setns(home.fileno())
 
     def argv(self, number: int, argv: Sequence[str]) -> list[str]:
-        """The command line that runs ``argv`` in a node's namespaces (its corosync must run)."""
+        """Returns the command line that runs ``argv`` in a node's namespaces.
+
+        Its Corosync must be running.
+        """
         process = self.nodes[number].process
         assert process is not None
         return ["nsenter", f"--target={process.pid}", "--net", "--mount", "--", *argv]
@@ -117,7 +120,7 @@ class Ring:
         return _run(*self.argv(number, argv))
 
     def config(self) -> str:
-        """corosync.conf as it stands now."""
+        """Returns the text of corosync.conf for the current settings."""
         nodes = "".join(
             f"  node {{\n    name: {n.name}\n    nodeid: {n.number}\n    quorum_votes: {n.votes}\n"
             f"    ring0_addr: {n.address}\n  }}\n"
@@ -169,27 +172,27 @@ class Ring:
         self._end(number, signal.SIGKILL)
 
     def stop(self, number: int) -> None:
-        """End a node's corosync in order."""
+        """Shuts a node's Corosync down cleanly."""
         self._end(number, signal.SIGTERM)
 
     def freeze(self, number: int) -> None:
-        """Stop a node's corosync in its tracks; ``thaw`` lets it go on."""
+        """Suspends a node's Corosync until ``thaw``."""
         self._signal(number, signal.SIGSTOP)
 
     def thaw(self, number: int) -> None:
-        """Let a frozen corosync go on."""
+        """Resumes a frozen Corosync."""
         self._signal(number, signal.SIGCONT)
 
     def cut(self, number: int) -> None:
-        """Take a node's network away: it runs on alone."""
+        """Disconnects a node from the network. The node keeps running."""
         _run("ip", "-n", self.bridge_netns, "link", "set", f"p{number}", "down")
 
     def heal(self, number: int) -> None:
-        """Give a node its network back."""
+        """Reconnects a node to the network."""
         _run("ip", "-n", self.bridge_netns, "link", "set", f"p{number}", "up")
 
     def output(self, number: int) -> str:
-        """What a node's corosync has printed so far."""
+        """Returns the output of a node's Corosync so far."""
         return (self.nodes[number].directory / "output").read_text(errors="replace")
 
     def wait_members(self, number: int, members: Sequence[int], *, timeout: float = 60.0) -> None:
@@ -215,10 +218,10 @@ class Ring:
         raise TimeoutError(f"node {number} saw {seen[-1:]}, not {list(members)}:\n{self.output(number)}")
 
     def set_token(self, token_ms: int, *, timeout: float = 10.0) -> None:
-        """Give the running ring another token timeout; returns when it is in force on every node.
+        """Changes the token timeout of the running ring, and waits until every node uses it.
 
-        A ring started with a long one takes long to form: all its other times derive from it.
-        Raises ``TimeoutError`` with the node that kept its own.
+        A ring that starts with a long timeout forms slowly, because all other timeouts derive from it. Raises
+        ``TimeoutError`` naming the node that kept the old value.
         """
         key = "runtime.config.totem.token"
         self.token_ms = token_ms
@@ -266,9 +269,9 @@ class Ring:
 
 @contextlib.contextmanager
 def corosync_ring(count: int = 3, *, start: bool = True, two_node: bool = False) -> Iterator[Ring]:
-    """A running cluster of ``count`` nodes, all of them members; torn down at the end.
+    """Runs a cluster of ``count`` nodes until the end of the block.
 
-    ``start=False`` leaves the starting to the test.
+    With ``start=False``, the test starts the nodes itself.
     """
     mark = f"kvcoro{os.getpid()}-{next(_NUMBERS)}"
     directory = Path(tempfile.mkdtemp(prefix="kvcoro-"))

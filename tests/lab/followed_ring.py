@@ -1,4 +1,4 @@
-"""A corosync ring whose nodes have /etc/pve and follow its corosync.conf: votes without API and systemd."""
+"""A Corosync ring whose nodes mount /etc/pve and apply its corosync.conf, without API or systemd."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ text = re.sub(r"(config_version: )(\\d+)", lambda m: m[1] + str(int(m[2]) + grow
 with open(path, "w") as file:
     file.write(text)
 """
-"""An edit in place, as nano does it: PATH NODE VOTES GROWTH."""
+"""Edits the file in place, as nano does. Arguments: path, node, votes, increment of config_version."""
 
 
 @dataclass
@@ -38,11 +38,11 @@ class Followed:
         return self.root / f"n{number}"
 
     def conf(self, number: int) -> Path:
-        """/etc/pve/corosync.conf, as it is called inside the node."""
+        """Returns the path of /etc/pve/corosync.conf inside the node."""
         return self.node_root(number) / "pve" / "corosync.conf"
 
     def stored(self, number: int) -> str:
-        """What the node's /etc/pve/corosync.conf says, whatever became of its corosync."""
+        """Reads the node's /etc/pve/corosync.conf, even if its Corosync has ended."""
         path = self.conf(number).relative_to("/")
         return (Path(f"/proc/{self.processes[number].pid}/root") / path).read_text()
 
@@ -80,12 +80,12 @@ class Followed:
         )
 
     def kill(self, number: int) -> None:
-        """A power cut: corosync and the daemons at once."""
+        """Simulates a power cut: kills Corosync and the daemons together."""
         self.ring.kill(number)
         self._end(number)
 
     def version(self, number: int) -> int:
-        """What the node's corosync runs; 0 while it does not run."""
+        """Returns the config_version that the node's Corosync runs, or 0 if it is not running."""
         from kvorum.cluster.config_sync import running_version
 
         with self.ring.inside(number):
@@ -96,7 +96,7 @@ class Followed:
         until = time.monotonic() + timeout_s
         while any(self.version(number) != version for number in numbers):
             assert time.monotonic() < until, {number: self.version(number) for number in numbers}
-            time.sleep(0.01)  # corosync tells no change of its version
+            time.sleep(0.01)  # Corosync has no event for a new version
 
     def _end(self, number: int) -> None:
         process = self.processes.pop(number, None)
@@ -113,7 +113,7 @@ class Followed:
 
 @contextlib.contextmanager
 def followed_ring(root: Path, count: int) -> Iterator[Followed]:
-    """A ring of ``count`` nodes with corosync.conf in its store; torn down at the end."""
+    """Runs a ring of ``count`` nodes, with corosync.conf in its store, until the end of the block."""
     with corosync_ring(count) as ring:
         it = Followed(ring, root)
         try:
@@ -127,7 +127,7 @@ def followed_ring(root: Path, count: int) -> Iterator[Followed]:
 
 
 def _place(it: Followed) -> None:
-    """The first corosync.conf, once the store may be written."""
+    """Writes the first corosync.conf as soon as the store is writable."""
     script = "until cat {0} > {1} 2>/dev/null; do sleep 0.05; done; until test -s {1}; do sleep 0.05; done"
     source = it.ring.nodes[1].directory / "etc" / "corosync.conf"
     argv = it.ring.argv(1, ["timeout", "30", "sh", "-c", script.format(source, it.conf(1))])

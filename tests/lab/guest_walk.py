@@ -1,8 +1,8 @@
-"""Walks the steps of changes of a guest on a real node: its power goes at one of them, then all is looked at.
+"""Cuts a real node's power at one step of a guest operation, then checks the node.
 
-Afterwards the guest must be as before or as after, with what its disks held, and start; whatever was
-half-made is gone without anybody's doing; and a second try works. The store and the disks lie on disks that
-forget what was not synced (``kvorum.lab.lossy``), each on its own: a sync of one says nothing of the other.
+The guest, including its disks' contents, must be in the old or the new state, and it must start. Leftovers
+must be removed automatically, and a retry must work. The store and the images are on two separate disks that
+lose unsynced writes (``kvorum.lab.lossy``), so a sync of one does not cover the other.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from kvorum.lab import LabError
 
 NODE = "n1"
 WHOLE_S = 60.0
-"""How long after the power is back everything may take to be whole."""
+"""The time that the node has to become consistent after the power is back."""
 COMMAND_S = 90.0
 
 DISK = """[Unit]
@@ -145,18 +145,18 @@ READY = "pvesh get /nodes/n1/qemu --output-format json >/dev/null 2>&1"
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A change of VM 100, and what it makes of it."""
+    """An operation on VM 100, and the state that it starts from."""
 
     command: Sequence[str]
     running: bool = False
     snapshots: int = 0
-    """1: there is the snapshot ``old``; 2: with memory."""
+    """1: the guest has the snapshot ``old``; 2: the snapshot includes memory."""
     before: Sequence[Sequence[str]] = ()
-    """What is done first, while nothing is held."""
+    """Commands that run first, without a pause."""
 
 
 _SUSPEND = ("qm", "suspend", "100", "--todisk", "1")
-"""Memory goes to ``local``, as a snapshot's: a disk that forgets has no room for it."""
+"""The memory is saved to ``local``, as for snapshots, because the lossy disk is too small for it."""
 CHANGES = {
     "full clone": Change(("qm", "clone", "100", "101", "--full", "1", "--storage", "two")),
     "full clone of a running guest": Change(
@@ -189,7 +189,7 @@ CHANGES = {
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """The power goes at a point of a change."""
+    """A power cut at one point of an operation."""
 
     change: str
     point: str
@@ -200,7 +200,7 @@ class Case:
 
 @dataclass
 class Walk:
-    """A node of its own, with VM 100 anew for each case."""
+    """A standalone node. VM 100 is recreated for each case."""
 
     cluster: Cluster
     _points: dict[str, list[str]] = field(default_factory=dict)
@@ -216,7 +216,7 @@ class Walk:
             say(NODE, "pvesm", "add", "dir", name, "--path", f"/mnt/walk/{name}", "--content", "images")
 
     def points(self, change: str) -> list[str]:
-        """Where a change can be cut: before each of its steps, and after the last, by a rehearsal."""
+        """Returns the points for a cut, found by a trial run: before each step, and after the last."""
         if change not in self._points:
             before = self._make(change)
             arm(self.cluster, NODE, "nowhere")
@@ -230,16 +230,16 @@ class Walk:
         return self._points[change]
 
     def sample(self, seed: int, count: int) -> list[Case]:
-        """Some cases of different changes, by a seed."""
+        """Picks ``count`` cases of different operations by ``seed``."""
         chance = random.Random(seed)
         return [Case(name, chance.choice(self.points(name))) for name in chance.sample(list(CHANGES), count)]
 
     def every(self, change: str) -> list[Case]:
-        """All cases of a change."""
+        """Returns all cases of an operation."""
         return [Case(change, point) for point in self.points(change)]
 
     def carry_out(self, case: Case) -> str:
-        """Cut the power, give it back, look, try again; says whether the change was in."""
+        """Cuts and restores the power, checks the node and retries if needed. Returns the outcome as text."""
         change = CHANGES[case.change]
         self._make(case.change)
         with ThreadPoolExecutor(1) as pool:
@@ -260,12 +260,12 @@ class Walk:
         return "done" if done else "as before, and the second try works"
 
     def look(self) -> dict[str, object]:
-        """What is there of guests, images and notes."""
+        """Returns the state of the guests, the images and the intent log."""
         seen: dict[str, object] = json.loads(self.cluster.say(NODE, "python3", "-c", LOOK))
         return seen
 
     def _make(self, change: str) -> object:
-        """VM 100 as the change finds it; what there is to see of it."""
+        """Prepares VM 100 for the operation and returns its state."""
         for vmid in ("100", "101"):
             self.cluster.run(NODE, "sh", "-c", f"test ! -e /run/qemu-server/{vmid}.pid || qm stop {vmid}")
         self.cluster.say(NODE, "python3", "-c", MAKE, str(CHANGES[change].snapshots))
@@ -283,7 +283,7 @@ class Walk:
         return done.stdout + done.stderr
 
     def _state(self, seen: dict[str, object]) -> object:
-        """What tells before from after: the guests, what their disks hold, without what is made at random."""
+        """Returns the configurations and the disks' contents, without lines that differ on every run."""
         guests: dict[str, str] = seen["guests"]  # type: ignore[assignment]
         shown = {
             vmid: sorted(
@@ -296,7 +296,7 @@ class Walk:
         return shown, seen["disks"]
 
     def _whole(self, case: Case) -> bool:
-        """Wait until the guest is as before or as after and nothing else is there; whether it is as after."""
+        """Waits for the old or the new state, without leftovers. Returns True for the new state."""
         until = time.monotonic() + WHOLE_S
         before, after = self._ends[case.change]
         while True:
@@ -312,7 +312,7 @@ class Walk:
                 )
 
     def _starts(self, case: Case) -> None:
-        """Each guest starts, but for a template; and stops."""
+        """Checks that each guest except a template starts and stops."""
         guests: dict[str, str] = self.look()["guests"]  # type: ignore[assignment]
         for vmid, text in guests.items():
             if "template: 1" in text:

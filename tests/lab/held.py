@@ -1,6 +1,6 @@
-"""Holds a node's pvedaemon at a named point of a change, so that a fault falls exactly there.
+"""Pauses a node's pvedaemon at a named point of an operation, so that a fault hits exactly there.
 
-``held_daemon.py`` has the points of a cluster's changes, ``held_guests.py`` those of guests' changes.
+``held_daemon.py`` defines the points of cluster changes, ``held_guests.py`` those of guest operations.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ _PLACE = "mkdir -p {0} && cat > {0}/{1}"
 
 
 class NotReached(AssertionError):
-    """The change went by without the point, or ended before it."""
+    """The operation never reached the point."""
 
 
 def hold_daemons(cluster: Cluster, nodes: Iterable[str], daemon: str = CLUSTER) -> None:
-    """Have these nodes' pvedaemons be such as can be held, now and after every start."""
+    """Replaces pvedaemon on these nodes with a version that can be paused, also after a restart."""
     drop_in = "/etc/systemd/system/pvedaemon.service.d"
     for node in nodes:
         for name in (CLUSTER, GUESTS):
@@ -40,7 +40,7 @@ def hold_daemons(cluster: Cluster, nodes: Iterable[str], daemon: str = CLUSTER) 
 
 
 def arm(cluster: Cluster, node: str, point: str) -> None:
-    """Have the daemon stand still when it comes to this point."""
+    """Makes the daemon pause when it reaches this point."""
     script = (
         "rm -rf /run/walk && mkdir /run/walk && mkfifo /run/walk/held /run/walk/go && cat > /run/walk/point"
     )
@@ -49,12 +49,12 @@ def arm(cluster: Cluster, node: str, point: str) -> None:
 
 @contextlib.contextmanager
 def held(cluster: Cluster, node: str, timeout_s: float = 60.0) -> Iterator[None]:
-    """While open the daemon stands still at its point; raises ``NotReached`` when it does not come to it."""
+    """Keeps the daemon paused at its point during the block. Raises ``NotReached`` on a timeout."""
     shown = cluster.run(node, "timeout", str(timeout_s), "cat", "/run/walk/held", timeout_s=timeout_s + 20)
     if not shown.stdout:
         raise NotReached(f"{node} did not come to its point within {timeout_s:g} s: {shown.stderr}")
     try:
         yield
     finally:
-        with contextlib.suppress(LabError):  # its power may be off, and then nothing is held
+        with contextlib.suppress(LabError):  # the node may be powered off; then nothing is paused
             cluster.run(node, "timeout", "5", "sh", "-c", "test -p /run/walk/go && echo > /run/walk/go")

@@ -1,9 +1,11 @@
-"""pvedaemon as it is, but that it stands still at one point of a change when a test has asked for it.
+"""Runs the real pvedaemon, but pauses it at the point of a cluster change that a test has chosen.
 
-Runs in a lab node in place of the daemon's own start (``held.hold_daemons``). The point is named in
-/run/walk/point, which goes with the power; the two FIFOs beside it tell the test that it is reached, and the
-daemon that it may go on. A step's points are ``before STEP`` (it is in the journal as begun) and ``after
-STEP`` (it has had its effect, and the journal does not know yet).
+``held.hold_daemons`` installs this script in a lab node as the daemon's entry point. /run/walk/point names
+the point and is lost at a power cut. The FIFO ``held`` next to it tells the test that the point is reached;
+the FIFO ``go`` resumes the daemon.
+
+Each step has two points: ``before STEP`` (the journal lists it as begun) and ``after STEP`` (it has taken
+effect, but the journal does not show that yet).
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ PLACE = Path("/run/walk")
 
 
 def reach(point: str) -> None:
-    """Stand still here if it was asked for: whoever calls is the daemon's loop, or a thread of its."""
+    """Blocks the caller, the event loop or a thread, if the test chose this point."""
     asked = PLACE / "point"
     try:
         if asked.read_text() != point:
@@ -37,7 +39,7 @@ def reach(point: str) -> None:
 
 
 def around(owner: type, name: str, before: str, after: str) -> None:
-    """Make a method reach two points."""
+    """Patches a method to reach one point before it runs and one after."""
     done: Callable[..., Any] = getattr(owner, name)
 
     def held(self: Any, *args: Any, **named: Any) -> Any:
@@ -55,7 +57,7 @@ _transact = StoreClient.transact
 
 
 def save(self: Journal, kind: str, state: State, notes: Mapping[str, str]) -> None:
-    """The journal's, with the points of the step that it is about."""
+    """Wraps ``Journal.save`` with the points of the current step."""
     doing = state.begun[len(state.finished) :] if not state.failure else ()
     if not doing and not state.failure and state.finished:
         reach(f"after {state.finished[-1]}")
@@ -65,7 +67,7 @@ def save(self: Journal, kind: str, state: State, notes: Mapping[str, str]) -> No
 
 
 async def transact(self: StoreClient, operations: Any, *args: Any, **named: Any) -> int:
-    """The store's, with the points of a change of corosync.conf."""
+    """Wraps ``StoreClient.transact`` with the points of a write to corosync.conf."""
     written = {one.path for one in operations if isinstance(one, Write)}
     if "corosync.conf" not in written:
         return await _transact(self, operations, *args, **named)
@@ -78,7 +80,7 @@ async def transact(self: StoreClient, operations: Any, *args: Any, **named: Any)
 
 
 async def reload(self: CorosyncConfiguration) -> None:
-    """The follower's, which need not reload where another node just did, with the points of a new version."""
+    """Wraps ``_reload`` with the points of a new version. It need not reload if another node just did."""
     new = self._trial is not None
     if new:
         reach("before corosync reloads")

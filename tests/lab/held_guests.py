@@ -1,8 +1,8 @@
-"""pvedaemon as it is, but that it can be held at each write and each command of a change of a guest.
+"""Runs the real pvedaemon, but can pause it at each write and each command of a guest operation.
 
-Runs in a lab node in place of the daemon's own start (``held.hold_daemons``). Every point that a change comes
-to is noted in /run/walk/passed, with its number when it comes there more than once: a rehearsal makes the
-list of the points at which a change can be cut.
+``held.hold_daemons`` installs this script in a lab node as the daemon's entry point. Every point reached is
+logged in /run/walk/passed, numbered because it may occur more than once. So a trial run lists the points at
+which an operation can be interrupted.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).parent))  # the daemon runs isolated
+sys.path.insert(0, str(Path(__file__).parent))  # Python runs in isolated mode (-I)
 
 from held_daemon import PLACE, reach
 
@@ -60,7 +60,7 @@ WRITES: Sequence[tuple[Any, str, str]] = (
 
 
 def passed(point: str) -> None:
-    """Note the point, and stand still here if it was asked for; whoever is not asked for goes on."""
+    """Logs the point, and pauses if the test chose it."""
     if not PLACE.is_dir():
         return
     with (PLACE / "passed").open("a+") as file:
@@ -72,7 +72,7 @@ def passed(point: str) -> None:
 
 
 def around(owner: Any, name: str, words: str) -> None:
-    """Make a function reach a point before and one after it."""
+    """Patches a function to reach one point before it runs and one after."""
     real: Callable[..., Any] = getattr(owner, name)
 
     def blocking(*arguments: Any, **options: Any) -> Any:
@@ -93,7 +93,7 @@ def around(owner: Any, name: str, words: str) -> None:
 
 
 def _in_the_middle(told: Callable[[float], None]) -> Callable[[float], None]:
-    """A copy's progress, with a point once some of it is there."""
+    """Wraps a progress callback so that it reaches a point in the middle of the copy."""
     seen: list[float] = []
 
     def progress(fraction: float) -> None:
@@ -109,7 +109,7 @@ _transact = StoreClient.transact
 
 
 async def transact(self: StoreClient, operations: Any, *args: Any, **named: Any) -> int:
-    """The store's, with the points of a change of a guest's configuration."""
+    """Wraps ``StoreClient.transact`` with the points of a write to a guest's configuration."""
     paths = {one.path for one in operations if isinstance(one, Write | Delete)}
     paths |= {one.source for one in operations if isinstance(one, Rename)}
     if not any("/qemu-server/" in path for path in paths):

@@ -1,4 +1,4 @@
-"""A real browser before the pages of the lab's nodes."""
+"""Opens the pages of the lab's nodes in a real browser."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ PORT = 8006
 
 
 class Relay:
-    """A port of this host that leads to port 8006 of a node, whose network the host does not see."""
+    """Forwards a local port to port 8006 of a node, because the host can't reach the lab's network."""
 
     def __init__(self, lab: Lab, node: str) -> None:
         self._lab, self._target = lab, (address(lab, node, 0), PORT)
@@ -59,7 +59,7 @@ class Relay:
 
 @contextlib.contextmanager
 def signed_in(lab: Lab, node: str) -> Iterator[Page]:
-    """A node's page, root logged in; in the end it must have broken nothing of its own."""
+    """Opens a node's page as root. Fails at the end if there was a script error or a CSP violation."""
     relay, complaints = Relay(lab, node), list[str]()
     try:
         with sync_playwright() as playwright:
@@ -81,7 +81,7 @@ def signed_in(lab: Lab, node: str) -> Iterator[Page]:
 
 
 def look(page: Page, name: str) -> None:
-    """Pictures of the page for a person, light, dark and on a phone, where KVORUM_SHOTS names a folder."""
+    """Saves light, dark and phone screenshots for review if KVORUM_SHOTS names a folder."""
     if not (folder := os.environ.get("KVORUM_SHOTS")):
         return
     size = page.viewport_size or {"width": 1280, "height": 720}
@@ -94,7 +94,7 @@ def look(page: Page, name: str) -> None:
 
 
 def trusting(home: Path, authorities: dict[str, str]) -> dict[str, str | float | bool]:
-    """The environment of a Chromium that trusts these authorities (PEM by name) and has its own home."""
+    """Returns the environment for a Chromium in ``home`` that trusts these CAs (PEM by name)."""
     store = home / ".pki" / "nssdb"
     store.mkdir(parents=True)
     _certutil(store, "-N", "--empty-password")

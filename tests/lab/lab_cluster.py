@@ -1,4 +1,4 @@
-"""What the lab's tests share: a cluster of three nodes as a test sees it, and the words to talk to it."""
+"""Forms a cluster of three lab nodes, and gives tests helpers to run commands and manage guests on it."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SHARED = "shared"
 """The storage that all nodes see."""
 FINGERPRINT = re.compile(r"(?:[0-9A-F]{2}:){31}[0-9A-F]{2}")
 
-# The membership changes at another place than where we wait, and the file has no event for us.
+# Polls, because /etc/pve/.members gives no event when the membership changes.
 _SETTLED = """
 import json, socket, sys, time
 wanted, quorate, end = sys.argv[1].split(","), int(sys.argv[2]), time.monotonic() + float(sys.argv[3])
@@ -47,7 +47,7 @@ _DAEMON = "/run/kvorum/pvedaemon.sock"
 
 @dataclass
 class Cluster:
-    """Three real nodes in one cluster, and what a test does with them."""
+    """A cluster of three real nodes."""
 
     lab: Lab
 
@@ -56,26 +56,25 @@ class Cluster:
     def run(
         self, node: str, *argv: str, input: str | None = None, timeout_s: float = 120.0
     ) -> subprocess.CompletedProcess[str]:
-        """Run a command, whatever comes of it."""
+        """Runs a command and returns the result without checking it."""
         return self.lab.exec(node, list(argv), input=input, timeout_s=timeout_s)
 
     def say(self, node: str, *argv: str, input: str | None = None, timeout_s: float = 120.0) -> str:
-        """Run a command that must do; what it prints."""
+        """Runs a command that must succeed, and returns its stdout."""
         return self.lab.exec(node, list(argv), input=input, timeout_s=timeout_s, check=True).stdout
 
     def fails(self, node: str, *argv: str, timeout_s: float = 120.0) -> str:
-        """Run a command that must not do; all its words."""
+        """Runs a command that must fail, and returns its stdout and stderr."""
         done = self.run(node, *argv, timeout_s=timeout_s)
         assert done.returncode != 0, done
         return done.stdout + done.stderr
 
     def get(self, node: str, path: str) -> object:
-        """Ask a node's API."""
+        """Returns the result of a GET request to a node's API."""
         return json.loads(self.say(node, "pvesh", "get", path, "--output-format", "json"))
 
     def until(self, node: str, script: str, timeout_s: float = 30.0) -> None:
-        """Wait until a shell condition holds in a node. The longer that takes, the longer the pause between
-        two looks: from a twentieth to a quarter of a second."""
+        """Waits until a shell condition holds on a node. The polling interval grows from 50 to 250 ms."""
         looped = f"n=05; until {script}; do sleep 0.$n; test $n = 25 || n=$((n + 5)); done"
         done = self.run(node, "timeout", str(timeout_s), "sh", "-c", looped, timeout_s=timeout_s + 10)
         assert done.returncode == 0, f"{node}: '{script}' did not come within {timeout_s:g} s: {done}"
@@ -103,9 +102,9 @@ class Cluster:
     # guests
 
     def create(self, node: str, vmid: int, *settings: str) -> None:
-        """A small guest with what is given beside.
+        """Creates a small guest with the additional ``settings``.
 
-        It does not look for a system in the network, which takes the processor for five seconds.
+        A guest with a disk skips network boot, which would take five seconds of processor time.
         """
         memory = () if "--memory" in settings else ("--memory", "64")
         disk = next((word[2:] for word in settings if word in ("--scsi0", "--virtio0")), "")
@@ -114,25 +113,25 @@ class Cluster:
         self.say(node, "qm", "create", str(vmid), *memory, *boot, "--vga", "none", *settings)
 
     def status(self, node: str, vmid: int) -> str:
-        """``qm status``'s word."""
+        """Returns the state that ``qm status`` prints."""
         return self.say(node, "qm", "status", str(vmid)).strip().removeprefix("status: ")
 
     def pid(self, node: str, vmid: int) -> int:
-        """The guest's process, as the node numbers it."""
+        """Returns the guest's process id inside the node."""
         return int(self.say(node, "cat", f"/run/qemu-server/{vmid}.pid"))
 
     def lives(self, node: str, pid: int) -> bool:
-        """Whether a process is there (and no corpse)."""
+        """Returns whether the process exists and is not a zombie."""
         done = self.run(node, "grep", "-q", "^State:.[^ZX]", f"/proc/{pid}/status")
         return done.returncode == 0
 
     def owner(self, vmid: int) -> list[str]:
-        """The nodes whose folder has the guest's configuration; there must be one at most."""
+        """Returns the nodes whose folder has the guest's configuration. There should be at most one."""
         shown = self.run("n1", "sh", "-c", f"ls -d /etc/pve/nodes/*/qemu-server/{vmid}.conf")
         return [path.split("/")[4] for path in shown.stdout.split()]
 
     def traces(self, node: str, vmid: int) -> list[str]:
-        """What of a guest is at a node: processes, runtime files, taps, disks, scope. Empty: nothing."""
+        """Lists a guest's processes, runtime files, taps, disks and scope on a node."""
         script = (
             f"pgrep -a -f 'vm-{vmid}-disk|^qemu.*{vmid}' | grep -v pgrep | cut -c1-80; "
             f"ls -d /run/qemu-server/{vmid}.* /run/qemu-server/*{vmid}*/ /var/lib/kvorum/incoming/{vmid}.* "
@@ -143,14 +142,14 @@ class Cluster:
         return sorted({line for line in lines if line and not line.endswith(f"{vmid}.log")})
 
     def remove(self, vmid: int) -> None:
-        """Take a guest away, whatever state a test left it in."""
+        """Removes a guest, whatever state a test left it in."""
         for node in self.owner(vmid):
             self.run(node, "qm", "stop", str(vmid), "--skiplock", "1")
             self.run(node, "qm", "destroy", str(vmid), "--skiplock", "1", "--purge", "1")
         assert self.owner(vmid) == []
 
     def package(self, node: str) -> str:
-        """The path in a node of the very package it has."""
+        """Copies the installed package's .deb to the shared folder and returns its path inside the node."""
         deb = find_deb(os.environ.get("KVORUM_LAB_DEB", "auto"))
         assert deb is not None
         shutil.copyfile(deb, self.lab.places.shared / deb.name)
@@ -158,7 +157,7 @@ class Cluster:
 
     @contextlib.contextmanager
     def following(self, node: str, *argv: str) -> Iterator[Following]:
-        """Start a command and follow what it says."""
+        """Starts a command whose output the test can read while it runs."""
         process = self.lab.popen(
             node, argv, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
         )
@@ -173,20 +172,20 @@ class Cluster:
 
 @dataclass
 class Following:
-    """A command under way; the test's own deadline ends what hangs."""
+    """A running command. If it hangs, the test's own timeout ends it."""
 
     process: subprocess.Popen[bytes]
     text: str = ""
 
     def until(self, word: str) -> None:
-        """Read until a line has this word; fails when the command ends before."""
+        """Reads until a line contains ``word``. Fails if the command ends first."""
         for line in self._lines():
             if word in line:
                 return
         raise AssertionError(f"'{word}' was not said:\n{self.text}")
 
     def end(self) -> int:
-        """Read to the end; the exit status."""
+        """Reads the remaining output and returns the exit status."""
         for _ in self._lines():
             pass
         return self.process.wait(30)
@@ -200,21 +199,21 @@ class Following:
 
 
 def roots_of(plan: Plan) -> dict[str, Path]:
-    """The root file systems for a lab of the tests: what KVORUM_LAB_ROOT names, else the cached ones."""
+    """Returns the root file systems for a test lab: KVORUM_LAB_ROOT if set, otherwise the cached ones."""
     if given := os.environ.get("KVORUM_LAB_ROOT"):
         return {"node": Path(given), "plain": Path(given)}
     return cached_roots(plan, find_deb(os.environ.get("KVORUM_LAB_DEB", "auto")))
 
 
 def address(lab: Lab, node: str, network: int) -> str:
-    """A node's address, by the lab's own plan."""
+    """Returns a node's address on one of the lab's networks."""
     return f"198.18.1{network}.{node.removeprefix('n')}"
 
 
 def form(lab: Lab) -> Cluster:
-    """Make three nodes one cluster by the how-to's commands: create, then join by the fingerprint shown.
+    """Forms a cluster of three nodes with the manual's commands: create, then join by fingerprint.
 
-    Then their pages show the cluster's certificates, as an admin decides it.
+    Then switches the joined nodes' pages to the cluster's certificates, as an admin would.
     """
     cluster = Cluster(lab)
     cluster.say("n1", "pvecm", "create", "walk", *_links(lab, "n1"))
@@ -229,7 +228,7 @@ def form(lab: Lab) -> Cluster:
 
 
 def join(cluster: Cluster, node: str, peer: str) -> None:
-    """Take a node into the cluster of ``peer``, by the fingerprint that its first try shows."""
+    """Joins a node to the cluster of ``peer``, with the fingerprint that the first attempt prints."""
     lab = cluster.lab
     secret, links = f"{lab.password}\n", _links(lab, node)
     asked = cluster.run(node, "pvecm", "add", peer, *links, input=secret)

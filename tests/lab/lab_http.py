@@ -1,4 +1,4 @@
-"""A session of an HTTP client with the nodes, which leaves no connection behind."""
+"""An HTTP client session for the lab's nodes that leaves no connection open."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ import aiohttp
 from kvorum.lab import Lab
 
 _GONE_S = 40.0
-"""asyncio waits 30 s for the other end of TLS to say goodbye."""
+"""asyncio waits up to 30 s for the peer's TLS shutdown."""
 
 
 @contextlib.asynccontextmanager
 async def session(lab: Lab, **options: Any) -> AsyncIterator[aiohttp.ClientSession]:
-    """It believes any certificate and keeps no cookies; ``options`` are aiohttp's own.
+    """Opens a session that accepts any certificate and keeps no cookies. ``options`` go to aiohttp.
 
-    A websocket's connection that was closed still says goodbye after aiohttp has closed the session, and
-    whoever ends the event loop then leaves it to the garbage collector, in the middle of another test.
+    Waits at the end until all sockets are closed. A websocket's TLS shutdown continues after aiohttp has
+    closed the session. If the event loop ended first, the socket would be garbage-collected in another test.
     """
     trusting = ssl.create_default_context()
     trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
@@ -38,5 +38,5 @@ async def session(lab: Lab, **options: Any) -> AsyncIterator[aiohttp.ClientSessi
     ) as client:
         yield client
     async with asyncio.timeout(_GONE_S):
-        while any(one.fileno() >= 0 for one in given):  # neither aiohttp nor asyncio tells of it
+        while any(one.fileno() >= 0 for one in given):  # neither aiohttp nor asyncio has an event for this
             await asyncio.sleep(0.01)

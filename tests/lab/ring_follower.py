@@ -1,9 +1,9 @@
-"""A node of a corosync ring as pve-cluster and pvedaemon make it: the store, and who follows it.
+"""Runs the store and the corosync.conf follower of one ring node, like pve-cluster and pvedaemon.
 
     python ring_follower.py NAME ROOT [PEER=ROOT …]
 
-Run inside the node's namespaces. Prints ``ready``; a peer is asked for its corosync.conf by reading its file,
-and what systemd would do with corosync is said as ``restart``.
+Run it inside the node's namespaces. It prints ``ready`` after start-up, and ``restart`` where systemd would
+restart Corosync. It reads a peer's corosync.conf directly from the peer's file.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from kvorum.store.daemon import running_store
 
 
 class Files(Peers):
-    """The peers' own copies, as their pvedaemons tell them."""
+    """Returns a peer's local corosync.conf, as its pvedaemon would."""
 
     def __init__(self, roots: Mapping[str, Path]) -> None:
         self._roots = roots

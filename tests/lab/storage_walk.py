@@ -1,6 +1,6 @@
-"""Uses a kind of storage on the real file system of a machine with its own kernel. Runs inside that machine.
+"""Tests one storage kind on a real file system. Runs inside a virtual machine with its own kernel.
 
-Arguments: the kind, and its settings as JSON. Prints ``done``, or ends with the first thing that is wrong.
+Arguments: the kind, and its settings as JSON. Prints ``done``, or exits at the first failed check.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ async def refused(word: str, doing: object) -> None:
 
 
 async def snapshots(kind: StorageKind) -> None:
-    """A disk goes back to a snapshot, also after it has grown, and its snapshot can be read."""
+    """A disk can be rolled back, even after it has grown, and its snapshot can be read."""
     volume = await kind.allocate(100, 5 * MIB)
     path = kind.path(volume)
     write(path, "first")
@@ -65,7 +65,7 @@ async def snapshots(kind: StorageKind) -> None:
 
 
 async def names(kind: StorageKind) -> None:
-    """A disk that gets the former name of another one is a disk of its own, however quickly that happens."""
+    """A disk that reuses another disk's former name has its own content, however soon it is created."""
     for turn in range(2):
         old = await kind.allocate(100, MIB)
         write(kind.path(old), f"old {turn}")
@@ -103,7 +103,7 @@ async def templates(kind: StorageKind) -> None:
 
 
 async def busy(kind: StorageKind) -> None:
-    """A disk is removed when a program has closed it, and not while QEMU has it open."""
+    """Removing a disk waits for a program to close it, and is refused while QEMU has it open."""
     volume = await kind.allocate(100, MIB)
     descriptor = os.open(kind.path(volume), os.O_RDONLY)
     closing = threading.Timer(0.5, os.close, [descriptor])
@@ -124,7 +124,7 @@ async def busy(kind: StorageKind) -> None:
 
 
 async def odd_sizes(kind: StorageKind) -> None:
-    """A disk of any size holds at least that."""
+    """A disk with an odd size is at least as large as requested."""
     volume = await kind.allocate(100, 540_672)
     size = await kind.size(volume)
     assert size >= 540_672
@@ -134,7 +134,7 @@ async def odd_sizes(kind: StorageKind) -> None:
 
 
 async def checksums(kind: StorageKind) -> None:
-    """Guests write through the page cache where btrfs keeps checksums, and past it elsewhere."""
+    """Guests use the page cache where btrfs keeps checksums, and direct I/O elsewhere."""
     volume = await kind.allocate(100, MIB)
     summed = kind.type == "btrfs" and kind.entry.options.get("nocow") != "1"
     assert guests_take_direct_io(kind.path(volume), "raw") is not summed

@@ -1,7 +1,7 @@
-"""A standalone store of this process with its file system, under real programs, for the tests of /etc/pve.
+"""Mounts a standalone in-process store, so that tests can run real programs on /etc/pve.
 
-Whatever touches the file system must be another process: the event loop here answers it. So nothing of it is
-opened, and no working directory set, by Python.
+Only other processes may access the mount, because this process's event loop serves it. So the test itself
+must not open a file or set a working directory there.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ DEADLINE_S = 30
 
 
 def unavailable() -> str:
-    """Say why nothing can be mounted here; empty when it can."""
+    """Returns the reason why mounting is impossible on this machine, or an empty string."""
     if os.geteuid() != 0 or not Path("/dev/fuse").exists():
         return "mounting needs root and /dev/fuse"
     return ""
@@ -35,17 +35,17 @@ def unavailable() -> str:
 
 @dataclass
 class Running:
-    """A program that is talked to line by line."""
+    """A running program with line-based input and output."""
 
     process: asyncio.subprocess.Process
 
     async def line(self) -> str:
-        """The next line it prints."""
+        """Returns the program's next line of output."""
         assert self.process.stdout is not None
         return (await asyncio.wait_for(self.process.stdout.readline(), DEADLINE_S)).decode().strip()
 
     def tell(self, text: str) -> None:
-        """Write a line to it."""
+        """Writes a line to the program's input."""
         assert self.process.stdin is not None
         self.process.stdin.write(f"{text}\n".encode())
 
@@ -59,7 +59,7 @@ class Face:
     client: StoreClient
 
     async def sh(self, script: str, *, check: bool = False) -> subprocess.CompletedProcess[str]:
-        """Run a script of bash in the file system; with ``check`` it may not complain."""
+        """Runs a bash script in the mount. With ``check``, it must succeed and print no errors."""
         done = await asyncio.to_thread(
             subprocess.run,
             ["bash", "-c", f"cd {shlex.quote(str(self.place))} && {{ {script}\n}}"],
@@ -76,11 +76,11 @@ class Face:
 
     @contextlib.asynccontextmanager
     async def watched(self) -> AsyncIterator[list[tuple[str, str | None]]]:
-        """While open, list what another reader is shown: path and content of each version; None is a removal.
+        """Records each file version that another reader sees, as (path, content); None means removed.
 
-        The list is whole when it closes.
+        The list is complete when the block ends.
         """
-        await self.client.transact([])  # with the answer it is told what came before, and not a moment later
+        await self.client.transact([])  # the client receives all earlier changes before this answer
         seen: list[tuple[str, str | None]] = []
         began = asyncio.Event()
 
@@ -108,7 +108,7 @@ class Face:
 
     @contextlib.asynccontextmanager
     async def running(self, argv: list[str]) -> AsyncIterator[Running]:
-        """A program at work in the file system; it is asked to end by the end of its input."""
+        """Runs a program in the mount during the block, then closes its input and waits for it to exit."""
         process = await asyncio.create_subprocess_exec(
             "bash", "-c", f"cd {shlex.quote(str(self.place))} && exec {shlex.join(argv)}",
             stdin=subprocess.PIPE, stdout=subprocess.PIPE,
@@ -128,7 +128,7 @@ class Face:
         self.host.feed(Left("corosync is away"))
 
     async def regain_quorum(self) -> None:
-        """It is a member again, and writable."""
+        """Makes the store rejoin its group, and waits until it is writable."""
         writable = asyncio.Event()
         forget = self.host.listen(lambda _: writable.set() if self.host.status.writable else None)
         self.host.feed(MembersChanged((0, 2), frozenset({(self.host.nodeid, 0)}), time.time()))
@@ -138,7 +138,7 @@ class Face:
 
 @contextlib.asynccontextmanager
 async def mounted_store(root: Path) -> AsyncIterator[Face]:
-    """A standalone store that is writable, mounted at ``root``/pve."""
+    """Runs a writable standalone store, mounted at ``root``/pve."""
     paths = Paths.under(root)
     async with (
         running_store(paths, node="n1", fuse=True, corosync=False) as host,

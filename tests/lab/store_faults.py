@@ -1,7 +1,8 @@
-"""A random walk of faults over a cluster of lab machines: planned from a seed (pure), carried out on a lab.
+"""Plans a random sequence of faults from a seed (pure), and injects it into a lab cluster.
 
-Promises of a plan: each step is possible where it stands (no machine is cut twice, none that is off or frozen
-is told anything), no fault lasts longer than ``LONGEST_S``, and the last step leaves everything healed.
+A plan guarantees that each step is possible when it is due: no machine is cut twice, and none gets a command
+while it is off or frozen. No fault lasts longer than ``LONGEST_S``, and all faults have ended after the last
+step.
 """
 
 from __future__ import annotations
@@ -21,12 +22,12 @@ LONGEST_S = 15.0
 _CALM_EVERY_S = 60.0
 _CALM_S = 8.0
 _ENDS = {"cut": "power", "freeze": "thaw", "fill": "free", "kill": "start"}
-"""Faults of a machine that last, and what ends them; of the daemons only Corosync stays away."""
+"""Maps each lasting fault to the step that ends it. Of the killed daemons, only Corosync stays down."""
 _WEIGHTS = {"cut": 4, "freeze": 4, "partition": 5, "loss": 2, "kill": 6, "fill": 2}
 _BLACKOUT = 0.4
 """The share of cuts that take every node's power at once."""
 _BOOT_S = 10.0
-"""About what a boot takes on a busy machine: a node is left alone so long, or its steps would come late."""
+"""Roughly the boot time on a busy machine. A booting node gets no steps, because they would run late."""
 _COMMAND_S = 30.0
 
 BALLAST = "/var/lib/pve-cluster/ballast"
@@ -59,7 +60,7 @@ class Step:
 
 
 def plan(seed: int, seconds: float, nodes: Sequence[str]) -> tuple[Step, ...]:
-    """The walk of a seed; the same arguments give the same steps. All faults have ended at ``seconds``."""
+    """Returns the steps for a seed, deterministically. All faults have ended after ``seconds``."""
     return tuple(_Planner(seed, seconds, nodes).walk())
 
 
@@ -69,7 +70,7 @@ class _Planner:
         self._seconds = seconds
         self._nodes = tuple(nodes)
         self._lasting: dict[tuple[str, str], Step] = {}
-        """(node, fault) to the step that ends it; the network's stand under ("", "heal")."""
+        """Maps (node, fault) to the step that ends the fault. Network faults use the key ("", "heal")."""
         self._boots_until = dict.fromkeys(nodes, 0.0)
 
     def walk(self) -> Iterator[Step]:
@@ -86,7 +87,7 @@ class _Planner:
         yield from self._due(float("inf"), told_at=self._seconds)
 
     def _due(self, now: float, told_at: float | None = None) -> Iterator[Step]:
-        """End what has lasted long enough."""
+        """Yields the steps that end the faults whose time is up."""
         for name, end in sorted(self._lasting.items(), key=lambda item: item[1].at_s):
             if end.at_s <= now:
                 del self._lasting[name]
@@ -104,7 +105,7 @@ class _Planner:
             return
         if fault == "cut" and self._random.random() < _BLACKOUT:
             if not any(self._is_away(node, now) for node in self._nodes):
-                for node in self._nodes:  # what only memories held is gone then
+                for node in self._nodes:  # this loses everything that was only in memory
                     yield self._cut(node, now, ends)
             return
         node = self._random.choice(self._nodes)
@@ -120,7 +121,7 @@ class _Planner:
         yield Step(now, fault, node, what)
 
     def _is_away(self, node: str, now: float) -> bool:
-        """Whether it is off, frozen or booting."""
+        """Returns whether the node is off, frozen or booting."""
         away = any((node, fault) in self._lasting for fault in ("cut", "freeze"))
         return away or now < self._boots_until[node]
 
@@ -148,7 +149,7 @@ class _Planner:
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """When a step was carried out, and what the lab said if it could not be."""
+    """The timing of an executed step, and the lab's error if it failed."""
 
     step: Step
     began_s: float
@@ -161,9 +162,9 @@ class Done:
 
 
 def carry_out(lab: Lab, steps: Sequence[Step], after: Callable[[Step], None]) -> list[Done]:
-    """Carry the steps out, each not before its time; ``after`` is called when one has been.
+    """Runs each step when it is due, and calls ``after`` when it has succeeded.
 
-    Each node's steps follow one another, and the network's; a slow boot keeps nobody else waiting.
+    Each node and the network have their own thread, so a slow boot does not delay the others.
     """
     start = time.monotonic()
     by_node: dict[str, list[Step]] = {}
@@ -199,7 +200,7 @@ def _one(lab: Lab, step: Step) -> None:
         case "cut" | "power" | "freeze" | "thaw":
             getattr(lab, step.fault)(step.node)
         case "kill":
-            unit = shlex.quote(step.what)  # systemd waits longer after each failure unless it forgets them
+            unit = shlex.quote(step.what)  # systemd's restart delay grows until reset-failed
             say = (
                 f"systemctl reset-failed {unit}; systemctl kill --signal=KILL --kill-whom=main {unit} || true"
             )

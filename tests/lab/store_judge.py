@@ -1,6 +1,6 @@
-"""What the writers of the fault walk were told, against what the nodes hold afterwards. Pure.
+"""Checks the answers that the writers got during the faults against the nodes' final contents. Pure.
 
-``judge`` returns a sentence for each promise that was broken.
+``judge`` returns one message for each broken guarantee.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ import store_linearizable as checker
 
 HAPPENED_NOT = ("refused", "conflict")
 _STATES = 100_000
-"""The most a checker looks at for one file."""
+"""The maximum number of states that the checker explores for one file."""
 
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """What a writer asked for and was answered; times in seconds of the host's monotonic clock."""
+    """A writer's request and its outcome. Times are seconds on the host's monotonic clock."""
 
     id: str
     kind: str
@@ -32,15 +32,15 @@ class Operation:
     source: str = ""
     end: float | None = None
     outcome: str = "unknown"
-    """done, refused, conflict or unknown; who was cut off never knew."""
+    """done, refused, conflict or unknown. It stays unknown if the writer was cut off."""
     version: int = 0
-    """A version of the store, where the writer was told, at which it had happened."""
+    """The store version by which the operation had happened, if the writer got one."""
     text: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Held:
-    """What one node holds: below ``chaos`` as /etc/pve shows it, and all of its database."""
+    """One node's contents: the folder ``chaos`` as /etc/pve shows it, and the whole database."""
 
     shown: Mapping[str, str]
     """Path to SHA-256."""
@@ -52,14 +52,14 @@ class Held:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """What is wrong, and how much was looked at."""
+    """The violations found, and counts of what was checked."""
 
     findings: tuple[str, ...]
     counts: Mapping[str, int]
 
 
 def operations(lines: Iterable[str]) -> tuple[list[Operation], list[str]]:
-    """The operations that the writers' lines tell of, and a sentence for each that was answered twice."""
+    """Parses the writers' output. Returns the operations, and a message for each duplicate answer."""
     found: dict[str, Operation] = {}
     findings = []
     for line in lines:
@@ -74,7 +74,7 @@ def operations(lines: Iterable[str]) -> tuple[list[Operation], list[str]]:
 
 
 def disagreements(nodes: Mapping[str, Held]) -> list[str]:
-    """How nodes differ from the first, and each node's two faces from each other."""
+    """Lists where a node differs from the first node, or its /etc/pve from its database."""
     findings = []
     (first, one), *others = nodes.items()
     for name, node in others:
@@ -91,7 +91,7 @@ def disagreements(nodes: Mapping[str, Held]) -> list[str]:
 
 
 def judge(asked: Sequence[Operation], held: Held) -> Verdict:
-    """Whether every answer was true, by what the nodes, which agree, hold."""
+    """Checks every answer against ``held``, the contents on which all nodes agree."""
     by_kind = defaultdict(list)
     for one in asked:
         by_kind[one.kind].append(one)
@@ -142,7 +142,7 @@ def _judge_acknowledged(
 
 
 def _judge_lines(appends: Sequence[Operation], held: Held) -> list[str]:
-    """Each acknowledged line is there once, no refused one is; whose end came before a start is before it."""
+    """Checks that acknowledged lines appear once and in real-time order, and refused lines never."""
     findings = []
     by_path = defaultdict(dict)
     for one in appends:
@@ -186,7 +186,10 @@ def _judge_registers(asked: Sequence[Operation], held: Held) -> tuple[list[str],
 
 
 def _as_checked(one: Operation) -> checker.Operation:
-    """A conflict is left out like a refusal: it says that the version was another, not that the value was."""
+    """Converts an operation for the checker.
+
+    The caller leaves out conflicts like refusals: they show that the version differed, not the value.
+    """
     kind = "swap" if one.kind == "swap" else "write"
     return checker.Operation(
         kind, one.start, one.end if one.outcome == "done" else None, one.value, one.expected

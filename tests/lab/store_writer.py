@@ -1,10 +1,10 @@
-"""A writer of the fault walk: runs inside a node (``python -c``), and reports each operation on its output.
+"""Writes to the store during the fault tests. Runs inside a node (``python -c``) until its input ends.
 
     NAME WAY SEED    WAY is ``fuse`` (through /etc/pve) or ``socket`` (through StoreClient)
 
-Two JSON lines for each operation, with the host's monotonic time in seconds: one before it begins, one with
-its outcome. ``done``: acknowledged. ``refused`` and ``conflict``: nothing happened. ``unknown``: it may have.
-It ends when its input does.
+Prints two JSON lines for each operation, with the host's monotonic time in seconds: one before it begins, one
+with its outcome. ``done``: acknowledged. ``refused`` and ``conflict``: nothing happened. ``unknown``: it may
+have happened.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from pathlib import Path
 
 ROOT = "/etc/pve"
 EPOCH_S = 15
-"""The shared files are new ones so often: a checker decides short histories."""
+"""The writers switch to new shared files at this interval, because the checker needs short histories."""
 NOTHING_HAPPENED = {errno.EROFS: "refused", errno.EEXIST: "conflict"}
 
 
@@ -47,22 +47,22 @@ class Writer:
         say({**told, "start": time.monotonic()})
 
     def next(self) -> str:
-        """A name for an operation, which no other has."""
+        """Returns a unique name for an operation."""
         self.number += 1
         return f"{self.name}.{self.number}"
 
     def content(self, name: str) -> bytes:
-        """What a file of its own holds: its name, and something of a usual or a large size."""
+        """Returns an unshared file's content: its name, repeated to a typical or, rarely, a large size."""
         size = 270_000 if self.random.random() < 0.01 else self.random.randint(50, 2000)
         return (name + "\n").encode() * (size // (len(name) + 1) + 1)
 
     def shared(self, kind: str) -> str:
-        """A file that all writers change just now."""
+        """Returns the path of a file that all writers currently share."""
         return f"chaos/{kind}/{int(time.monotonic()) // EPOCH_S}-{self.random.randint(0, 1)}"
 
 
 def say(told: dict[str, object]) -> None:
-    """One line in one write: it arrives whole or not at all."""
+    """Prints one JSON line with a single write, so that it arrives completely or not at all."""
     os.write(1, json.dumps(told).encode() + b"\n")
 
 
@@ -87,13 +87,13 @@ class Files(Writer):
                 self.replace()
             elif choice < 0.8:
                 self.write(name, "register", self.shared("shared"), name.encode())
-            else:  # nobody else's: what is carried out twice comes back over what followed it
+            else:  # only this writer uses the file: a write applied twice would overwrite a later one
                 mine = f"chaos/shared/{int(time.monotonic()) // EPOCH_S}-{name.partition('.')[0]}"
                 self.write(name, "register", mine, name.encode())
             self.ended.wait(self.random.uniform(0.03, 0.2))
 
     def replace(self) -> None:
-        """A file beside, then its rename: how most programs replace a file."""
+        """Writes a temporary file and renames it, as most programs do to replace a file."""
         name, renaming = self.next(), self.next()
         path, data = f"chaos/own/{name}", self.content(name)
         if self.write(name, "own", f"{path}.tmp", data) != "done":
@@ -107,7 +107,7 @@ class Files(Writer):
             answered(renaming, "done")
 
     def write(self, name: str, kind: str, path: str, data: bytes) -> str:
-        """Replace a file; returns the outcome. Nothing is changed before the close, which answers."""
+        """Replaces a file and returns the outcome. The change is made, and reported, by close()."""
         self.begin(name, kind, path, data, value=data.decode() if kind == "register" else None)
         try:
             descriptor = os.open(f"{ROOT}/{path}", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o640)
@@ -132,7 +132,7 @@ class Files(Writer):
 
 
 class Requests(Writer):
-    """Transactions, some at the same time, many with a precondition."""
+    """Sends transactions, some concurrently and many with a precondition."""
 
     async def run(self) -> None:
         """Write until the input ends."""
@@ -151,19 +151,19 @@ class Requests(Writer):
             await self.client.close()
 
     async def own(self) -> None:
-        """A file of its own."""
+        """Creates an unshared file."""
         name = self.next()
         path, data = f"chaos/own/{name}", self.content(name)
         self.begin(name, "own", path, data)
         await self.transact(name, path, data)
 
     async def swap(self) -> None:
-        """A new value for a shared file, if it still has the one that is read here."""
+        """Replaces a shared file's value by compare-and-swap."""
         name, path = self.next(), self.shared("shared")
         await self._changed("swap", path, name, lambda now: name.encode())
 
     async def append(self) -> None:
-        """A line more in a shared file, if it still has those that are read here."""
+        """Appends a line to a shared file by compare-and-swap."""
         name, path = self.next(), self.shared("lines")
         await self._changed("append", path, name, lambda now: now + f"{name}\n".encode())
 
@@ -177,7 +177,7 @@ class Requests(Writer):
         await self.transact(name, path, data, Expect.of(file) if file else Expect(path, None))
 
     async def transact(self, name: str, path: str, data: bytes, *expect: object) -> None:
-        """Ask, and report the answer."""
+        """Sends the transaction and reports its outcome."""
         from kvorum.core.errors import Conflict, KvorumError, OutcomeUnknown
         from kvorum.store import Write
 

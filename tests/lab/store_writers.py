@@ -1,4 +1,4 @@
-"""The fault walk's writers, held from outside of the machines, and the look at what the nodes hold."""
+"""Controls the fault tests' writers from outside the nodes, and reads the nodes' contents."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from kvorum.core.errors import KvorumError
 
 OURS = "/usr/lib/kvorum/bin/python"
 PLACES = (("w1", "n1", "fuse"), ("w2", "n2", "socket"), ("w3", "n3", "fuse"), ("w4", "n1", "socket"))
-"""Name, node and way of each writer."""
+"""The name, node and access method of each writer."""
 SOURCE = Path(__file__).with_name("store_writer.py").read_text()
 _END_S = 60.0
 
@@ -64,7 +64,7 @@ class _Running:
 
 
 class Writers:
-    """Four real processes in the nodes. What they report arrives here, so that no cut takes it away."""
+    """Four writer processes in the nodes. Their reports are collected on the host, safe from power cuts."""
 
     def __init__(self, cluster: Cluster, seed: int, log: Path) -> None:
         self._lab = cluster.lab
@@ -75,10 +75,10 @@ class Writers:
         self._lock = threading.Lock()
         self.lines: list[str] = []
         self.died: list[str] = []
-        """A sentence for each writer that ended without being asked or cut."""
+        """A message for each writer that exited unexpectedly or did not exit on request."""
 
     def start(self, node: str) -> None:
-        """Start the writers of a node that do not run."""
+        """Starts or restarts the writers of a node."""
         for name, place, way in PLACES:
             if place == node:
                 self._end(name, cut=True)
@@ -94,14 +94,14 @@ class Writers:
                 self._running[name] = _Running(process, thread, errors)
 
     def end(self) -> None:
-        """Let each finish what it is doing, and hear it."""
+        """Lets each writer finish its operation, and collects its last reports."""
         for _, node, _ in PLACES:
             assert self._lab.states()[node] == "running", node
         for name in list(self._running):
             self._end(name, cut=False)
 
     def kill(self) -> None:
-        """End them whatever they do."""
+        """Kills all writers."""
         for one in self._running.values():
             one.process.kill()
         for name in list(self._running):
@@ -133,14 +133,14 @@ class Writers:
             for raw in process.stdout:
                 line = raw.decode()
                 if not line.endswith("\n"):
-                    break  # cut off in the middle: only of a line that was longer than a pipe's atomic write
+                    break  # truncated; possible only for a line longer than a pipe's atomic write
                 with self._lock:
                     self.lines.append(line)
                 log.write(line)
 
 
 def writable(cluster: Cluster, timeout_s: float) -> list[str]:
-    """Wait until every node's store takes a write with all nodes there; a sentence for each that does not."""
+    """Waits until each node accepts a write with all nodes online. Returns a message for each failure."""
     findings = []
     for node in NODES:
         argv = [OURS, "-c", _WRITABLE, node, str(timeout_s)]
@@ -152,7 +152,7 @@ def writable(cluster: Cluster, timeout_s: float) -> list[str]:
 
 
 def look(cluster: Cluster, node: str) -> Held:
-    """What a node holds."""
+    """Returns a node's contents."""
     told = json.loads(cluster.say(node, OURS, "-c", _LOOK))
     stored = {path: (sha, version) for path, (sha, version) in told["stored"].items()}
     return Held(told["shown"], stored, told["texts"])

@@ -1,4 +1,4 @@
-"""What users have in a cluster of the released version, and who watches it while the nodes are upgraded."""
+"""Fills a cluster of the released version with typical user data, and monitors it during an upgrade."""
 
 from __future__ import annotations
 
@@ -24,8 +24,11 @@ from kvorum.lab.demo import Demonstration, Stage
 from kvorum.lab.image import build
 
 DISKS, STOPPED, TEMPLATE, CLONE, BROKEN = 701, 702, 710, 711, 720
-"""Guests: one with local disks of each kind, a stopped one, a template, its linked clone, which sleeps, and
-one whose migration is broken off. One more counts (``make_walker``)."""
+"""The ids of the guests.
+
+In order: one with a local disk of each kind, a stopped one, a template, its hibernated linked clone, and one
+whose migration is interrupted. ``make_walker`` adds a guest that runs a counter.
+"""
 VOLUMES = {
     "scsi0": f"local:{DISKS}/vm-{DISKS}-disk-0.raw",
     "scsi1": f"bt:{DISKS}/vm-{DISKS}-disk-0.raw",
@@ -34,7 +37,7 @@ VOLUMES = {
 USER, PASSWORD = "joe@pve", "correct horse"
 NOTES = "Kept for Grüße from before the upgrade"
 
-# A file with each number, until the input ends: the number, the time, and why it could not be written.
+# Writes numbered files until its input ends. Prints each number, the start and end time, and the error.
 _WRITER = """
 import json, sys, threading, time
 ended, number = threading.Event(), 0
@@ -63,13 +66,13 @@ class Written:
 
 @dataclass
 class World:
-    """The cluster, and what must outlive the upgrade."""
+    """The cluster, and the state that must survive the upgrade."""
 
     cluster: Cluster
     ticket: dict[str, str]
-    """The headers of somebody who logged in before."""
+    """The headers of a login from before the upgrade."""
     token: str = ""
-    """A token's ``Authorization``."""
+    """The ``Authorization`` header of an API token."""
     totp: pyotp.TOTP = field(default_factory=lambda: pyotp.TOTP(pyotp.random_base32()))
     join_token: str = ""
     context: ssl.SSLContext = field(default_factory=ssl.create_default_context)
@@ -79,7 +82,7 @@ class World:
     def ask(
         self, node: str, verb: str, path: str, form: dict[str, str] | None = None, **headers: str
     ) -> tuple[int, object]:
-        """One request from outside to a node's page: status and data."""
+        """Sends one HTTPS request to a node from outside. Returns the status and the data."""
         connection = http.client.HTTPSConnection(node, 8006, timeout=30, context=self.context)
         plain = self.cluster.lab.socket()
         plain.settimeout(30)
@@ -96,13 +99,13 @@ class World:
             connection.close()
 
     def get(self, node: str, path: str) -> object:
-        """What the API of a node answers to who logged in before."""
+        """Returns the result of a GET request, made with the login from before the upgrade."""
         status, data = self.ask(node, "GET", f"/api2/json{path}")
         assert status == 200, (node, path, status, data)
         return data
 
     def log_in(self, node: str, user: str, password: str, **more: str) -> dict[str, str]:
-        """The answer to a login."""
+        """Logs in and returns the answer."""
         form = {"username": user, "password": password, **more}
         status, data = self.ask(node, "POST", "/api2/json/access/ticket", form, Accept="application/json")
         assert status == 200 and isinstance(data, dict), (status, data)
@@ -110,7 +113,7 @@ class World:
 
 
 def furnish(cluster: Cluster) -> World:
-    """Give the cluster what users have."""
+    """Fills the cluster with settings, users, guests and a join token."""
     context = ssl.create_default_context(cadata=cluster.say("n1", "cat", "/etc/pve/pve-root-ca.pem"))
     world = World(cluster, {}, context=context)
     world.ticket = headers(world.log_in("n1", "root@pam", cluster.lab.password))
@@ -124,24 +127,24 @@ def furnish(cluster: Cluster) -> World:
 
 
 def headers(login: dict[str, str]) -> dict[str, str]:
-    """What a browser sends after this login."""
+    """Returns the headers that a browser sends after this login."""
     cookie = f"PVEAuthCookie={urllib.parse.quote(login['ticket'], safe='')}"
     return {"Cookie": cookie, "CSRFPreventionToken": login["CSRFPreventionToken"]}
 
 
 def configure(cluster: Cluster) -> None:
-    """Storages of each kind, options of the cluster, votes."""
+    """Adds a storage of each kind, and sets cluster options and votes."""
     say = cluster.say
     say("n1", "pvesm", "add", "btrfs", "bt", "--path", "/mnt/btrfs", "--content", "images")
     say("n1", "pvesm", "add", "zfspool", "zp", "--pool", "tank", "--sparse", "1")
     say("n1", "pvesh", "set", "/cluster/options", "--keyboard", "de", "--description", NOTES)
-    for node in ("n1", "n2"):  # of 5 votes, 3 are there without any one node
+    for node in ("n1", "n2"):  # any two nodes then have at least 3 of the 5 votes
         say("n1", "pvecm", "votes", node, "2")
     say("n1", "mkdir", "/etc/pve/written")
 
 
 def make_users(world: World) -> None:
-    """A user with a role, a group, a pool, a token and a second factor."""
+    """Creates a user with a role, a group, a pool, a token and a second factor."""
     say = world.cluster.say
     for words in (
         ("group", "add", "team"),
@@ -166,7 +169,7 @@ def make_users(world: World) -> None:
 
 
 def make_guests(world: World) -> None:
-    """The guests that ``DISKS`` and its neighbours name."""
+    """Creates the guests from ``DISKS`` to ``BROKEN``."""
     cluster = world.cluster
     drives = [word for key, volume in VOLUMES.items() for word in (f"--{key}", _new(volume))]
     cluster.create("n2", DISKS, *drives)
@@ -174,7 +177,7 @@ def make_guests(world: World) -> None:
         script = f"printf 'before {DISKS}' | dd of={path_of(volume)} conv=notrunc,fsync status=none"
         cluster.say("n2", "sh", "-c", script)
     cluster.say("n2", "qm", "start", str(DISKS))
-    cluster.say("n2", "qm", "set", str(DISKS), "--memory", "96")  # it waits for the next start
+    cluster.say("n2", "qm", "set", str(DISKS), "--memory", "96")  # pending until the next start
     cluster.create("n1", STOPPED, "--description", NOTES, "--scsi0", f"{SHARED}:0.01")
     cluster.say("n1", "pveum", "pool", "modify", "web", "--vms", str(STOPPED))
     cluster.create("n3", BROKEN, "--scsi0", "local:0.0625,format=raw")
@@ -194,7 +197,7 @@ def make_guests(world: World) -> None:
 
 
 def make_walker(cluster: Cluster) -> Demonstration:
-    """The guest that counts, on the shared storage, not started."""
+    """Creates the guest that runs a counter, on the shared storage, without starting it."""
     stage = Stage(cluster.lab)
     stage.nodes = list(NODES)
     stage.open_network()
@@ -202,7 +205,7 @@ def make_walker(cluster: Cluster) -> Demonstration:
 
 
 def _new(volume: str) -> str:
-    """The setting that makes a small volume on the storage of this one."""
+    """Returns the setting that creates a small volume on the same storage as ``volume``."""
     storage = volume.partition(":")[0]
     return f"{storage}:0.01" + (",format=raw" if storage == "local" else "")
 
@@ -217,7 +220,7 @@ def _found(pattern: str, text: str) -> str:
 
 
 def files(world: World) -> dict[str, object]:
-    """The checksum of each file in /etc/pve but those that an upgrade, a migration or a lock may change."""
+    """Returns checksums of the files in /etc/pve, except those that upgrades, migrations or locks change."""
     apart = " ".join(
         f"! -path '{one}'" for one in ("*/qemu-server/*", "*/written/*", "*/priv/lock/*", "*/version.json")
     )
@@ -227,7 +230,7 @@ def files(world: World) -> dict[str, object]:
 
 
 def configurations(world: World) -> dict[str, object]:
-    """The text of guests' configurations that nobody changes meanwhile."""
+    """Returns the configurations of the guests that the test does not change."""
     script = "cat /etc/pve/nodes/*/qemu-server/{}.conf"
     return {
         str(vmid): world.cluster.say("n1", "sh", "-c", script.format(vmid))
@@ -236,7 +239,7 @@ def configurations(world: World) -> dict[str, object]:
 
 
 def revisions(world: World) -> dict[str, object]:
-    """The history of two files: each revision with its time and author."""
+    """Returns the history of two files: each revision with its time and author."""
     found: dict[str, object] = {}
     for path in ("storage.cfg", "corosync.conf"):
         asked = ("pvecm", "config", "history", path, "--output-format", "json")
@@ -246,7 +249,7 @@ def revisions(world: World) -> dict[str, object]:
 
 
 def tasks(world: World) -> dict[str, object]:
-    """Each ended task of each node with its result and log."""
+    """Returns each node's finished tasks with their results and logs."""
     found: dict[str, object] = {}
     for node in NODES:
         rows = world.get(node, f"/nodes/{node}/tasks?limit=500")
@@ -259,14 +262,14 @@ def tasks(world: World) -> dict[str, object]:
 
 
 def cluster_log(world: World) -> dict[str, object]:
-    """The cluster's log, the newest first."""
+    """Returns the cluster log, newest entry first."""
     rows = world.get("n1", "/cluster/log?max=500")
     assert isinstance(rows, list)
     return {f"{row['node']} {row['time']} {row['msg']}": row["user"] for row in rows}
 
 
 def figures(world: World) -> dict[str, object]:
-    """What the round-robin databases hold of nodes, a guest and a storage, by time."""
+    """Returns the round-robin statistics of the nodes and one storage, by time."""
     found: dict[str, object] = {}
     for path in (*(f"/nodes/{node}" for node in NODES), "/nodes/n1/storage/local"):
         rows = world.get("n1", f"{path}/rrddata?timeframe=hour&cf=AVERAGE")
@@ -284,17 +287,17 @@ COMPARED = {
     "tasks": tasks,
     "figures": figures,
 }
-"""Everything of which nothing may be missing afterwards."""
+"""The data that must be complete after the upgrade."""
 
 
 def look(world: World) -> dict[str, dict[str, object]]:
-    """What is compared, and the cluster's log, which keeps its newest entries."""
+    """Collects the data in ``COMPARED``, and the cluster log, which keeps only its newest entries."""
     return {"log": cluster_log(world)} | {name: one(world) for name, one in COMPARED.items()}
 
 
 @contextmanager
 def writing(cluster: Cluster, folder: Path) -> Iterator[dict[str, list[Written]]]:
-    """Write to /etc/pve on each node while the block runs; filled in at its end."""
+    """Writes to /etc/pve on each node during the block. The yielded dict is filled when the block ends."""
     found: dict[str, list[Written]] = {}
     running = {}
     for node in NODES:
@@ -314,7 +317,7 @@ def writing(cluster: Cluster, folder: Path) -> Iterator[dict[str, list[Written]]
 
 
 def install(cluster: Cluster, node: str, package: Path, *options: str) -> tuple[float, float]:
-    """Install a package as the how-to does; when it began and ended, in seconds."""
+    """Installs a package as the manual describes. Returns the start and end time in seconds."""
     shutil.copyfile(package, cluster.lab.places.shared / package.name)
     begun = time.monotonic()
     argv = ("env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "install", "--yes", "--quiet", *options)

@@ -1,5 +1,7 @@
-"""Starts the browser of the page's tests: Chromium's headless shell, which takes less processor time than the
-whole Chromium, or the latter where Debian's package of the former is not installed."""
+"""Starts the browser for the page's tests.
+
+Prefers Chromium's headless shell, which needs less processor time. Falls back to the full Chromium.
+"""
 
 from __future__ import annotations
 
@@ -20,14 +22,14 @@ _ARGUMENTS = (
     "--disable-background-networking",
     "--disable-component-update",
     "--disable-sync",
-    "--font-render-hinting=none",  # as the whole Chromium does; else the shell rounds the widths of letters
+    "--font-render-hinting=none",  # like the full Chromium; otherwise the shell rounds letter widths
 )
 
 
 def start(
     playwright: Playwright, *arguments: str, env: dict[str, str | float | bool] | None = None
 ) -> Browser:
-    """A browser with ``arguments`` of its own; without one on this machine, the test is skipped."""
+    """Starts a browser with the additional ``arguments``. Skips the test if none is installed."""
     browser = next((each for each in BROWSERS if each.exists()), None)
     if browser is None:
         pytest.skip("Chromium is missing: apt install chromium-headless-shell")

@@ -1,4 +1,4 @@
-"""QEMU's command lines of configurations, as a node without anything real makes them."""
+"""Builds QEMU command lines from guest configurations, with made-up paths and descriptors."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ FACTS = NodeFacts("qemu-system-x86_64", "10.0.2", "tcg", {"pc": "pc-i440fx-10.0"
 
 
 def build(text: str, **more: object) -> list[str]:
-    """The command line of a configuration's text."""
+    """Returns the QEMU command line for the configuration ``text``."""
     config = GuestConfig.parse(100, text)
     sockets = {name: 10 + index for index, name in enumerate(socket_names(config))}
     drives = {

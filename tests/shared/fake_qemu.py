@@ -1,4 +1,4 @@
-"""A stand-in for a guest's QEMU that remembers what it was told and plays its run states and migration."""
+"""A fake QEMU that records its commands and simulates run states and migration."""
 
 from __future__ import annotations
 
@@ -35,20 +35,20 @@ class Qemu:
         self.answers = asyncio.Event()
         self.answers.set()
         self.obeys = True
-        """Whether it switches off when its power button is pressed."""
+        """Whether the guest shuts down when its power button is pressed."""
         self.migration = "none"
         self.snapshots: dict[str, set[str]] = {f"drive-{key}": set() for key in config.disks}
         self.capabilities: dict[str, bool] = {}
         self.tls_creds = ""
-        """A guest that came by a migration still has those of its way here."""
+        """The TLS credentials that a guest still has from its incoming migration."""
         self.commands: list[str] = []
         self.still: list[str] = []
-        """What was asked while the guest stood still."""
+        """The commands received while the guest was not running."""
         self.fails: Callable[[str], None] = lambda command: None
         self._ends = ends
         self._listening: set[Subscription] = set()
 
-    # as Monitor
+    # The interface of Monitor
 
     async def execute(
         self, command: str, arguments: Mapping[str, Any] | None = None, *, deadline_s: float = 10.0
@@ -129,12 +129,12 @@ class Qemu:
         self.tell("MIGRATION", status=status)
 
     def tell(self, name: str, **data: object) -> None:
-        """Report an event to all who listen to it."""
+        """Sends an event to all subscribers."""
         for events in self._listening:
             if not events.names or name in events.names:
                 events.queue.put_nowait(Event(name, data, time.monotonic()))
 
-    # as RunningGuest
+    # The interface of RunningGuest
 
     async def refresh(self) -> str:
         self.status = (await self.execute("query-status"))["status"]

@@ -1,4 +1,4 @@
-"""btrfs subvolumes of directories: what ``kvorum.storage.subvolumes`` does, on any file system."""
+"""Fakes ``kvorum.storage.subvolumes`` with plain directories, so that tests need no btrfs."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from kvorum.storage import subvolumes
 
 
 def install(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Put these in the place of the kernel's calls."""
+    """Replaces the functions that call the kernel with the fakes below."""
     for function in (is_btrfs, create, snapshot, delete, exchange, write_in_place):
         monkeypatch.setattr(subvolumes, function.__name__, function)
 

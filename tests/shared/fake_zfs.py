@@ -1,6 +1,7 @@
-"""A ``zfs`` of directories: what the zfspool kind asks of the real one, with its words for what goes wrong.
+"""A fake ``zfs`` program on plain directories, with the real one's error messages.
 
-``install`` puts a program of this name before all others; the pool's state is a JSON file beside it.
+It implements the commands that the zfspool storage uses. ``install`` puts it first in PATH. The pools' state
+is a JSON file next to the program.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ POOL_BYTES = 1 << 30
 
 
 def install(folder: Path, monkeypatch: pytest.MonkeyPatch, *pools: str) -> Path:
-    """Install it with these pools; returns the directory below which they are mounted."""
+    """Installs the fake with these pools. Returns the directory below which they are mounted."""
     folder.mkdir()
     state = {pool: {"mounted": True, "mountpoint": str(folder / pool), "created": 1000} for pool in pools}
     (folder / "state.json").write_text(json.dumps(state))
@@ -60,7 +61,7 @@ class _Pools:
         self.need(name.rpartition("/")[0] if "@" not in name else name.partition("@")[0])
 
     def place(self, name: str) -> Path:
-        """Where content is: visible while mounted, hidden while not, and always hidden for snapshots."""
+        """Returns the directory with the content. It is hidden for unmounted datasets and for snapshots."""
         dataset = self.all[name]
         hidden = self.folder / "hidden" / name.replace("/", "_")
         return self.folder / name if dataset.get("mounted") else hidden

@@ -1,4 +1,4 @@
-"""A stand-in for file servers, and for the programs that mount, unmount and ask them."""
+"""Fakes a file server and the programs that mount, unmount and query it."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from kvorum.storage.network.programs import ProgramFailed, ProgramSilent
 
 
 class FileServer:
-    """A file server and the kernel's table of mounts. A mount is the directory that is there already."""
+    """A file server and the kernel's mount table. Mounting only adds a row; the directory stays as it is."""
 
     def __init__(self, folder: Path) -> None:
         self.table, self.folder = folder / "mountinfo", folder

@@ -1,4 +1,4 @@
-"""A small world for tests: nodes in one process, one store, calls between nodes made directly."""
+"""Test nodes in one process that share one store and call each other directly."""
 
 from __future__ import annotations
 
@@ -40,13 +40,13 @@ QEMU = os.environ.get("KVORUM_TEST_QEMU", "qemu-system-x86_64")
 
 
 async def qemu_facts() -> NodeFacts:
-    """What this QEMU can do, with TCG whatever the machine."""
+    """Returns the installed QEMU's capabilities. The accelerator is always TCG."""
     version, machines, types, has_spice = await _ask(QEMU)
     return NodeFacts(QEMU, version, "tcg", machines, "a test", types, has_spice)
 
 
 async def spice_facts() -> NodeFacts:
-    """The same of a QEMU that has SPICE; skips the test where there is none."""
+    """Like ``qemu_facts``, but skips the test unless QEMU is installed and supports SPICE."""
     if not shutil.which(QEMU):
         pytest.skip("no qemu-system-x86_64 here")
     facts = await qemu_facts()
@@ -56,7 +56,7 @@ async def spice_facts() -> NodeFacts:
 
 
 class NodeView(Store):
-    """One store, seen from a node of its own."""
+    """One node's view of the shared store."""
 
     def __init__(self, node: str, shared: MemoryStore) -> None:
         self._node = node
@@ -131,7 +131,7 @@ class NodeView(Store):
 
 
 class Node:
-    """What one node holds."""
+    """The services of one node."""
 
     def __init__(self, name: str, root: Path, shared: MemoryStore, facts: NodeFacts | None) -> None:
         self.paths = Paths.under(root)
@@ -149,14 +149,14 @@ class Node:
         self.hibernator = Hibernator(self.manager, self.storages, self.unfinished)
 
     async def close(self) -> None:
-        """End its guests, and what the manager does."""
+        """Stops the node's guests and detaches its manager."""
         for guest in self.manager.all_running():
             await guest.stop("the test is over")
         await self.manager.detach()
 
 
 class DirectPeers(Peers):
-    """Calls of the incoming methods, made directly; ``fail`` maps a call to what it raises instead."""
+    """Calls the methods for incoming migrations directly. ``fail`` maps a call to an error to raise."""
 
     def __init__(self, nodes: Mapping[str, Node]) -> None:
         self._nodes = nodes
@@ -188,7 +188,7 @@ class DirectPeers(Peers):
 
 
 class Lines(stand_ins.Lines):
-    """A task's log that remembers, and sets events when it says what is ``wanted``."""
+    """Records a task's log, and sets an event in ``wanted`` when a line contains its key."""
 
     def __init__(self) -> None:
         super().__init__()

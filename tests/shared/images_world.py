@@ -1,4 +1,4 @@
-"""A node whose guests are off and whose images are real, copied at any moment as one would find it."""
+"""A node with stopped guests and real disk images. Tests copy it in mid-operation to simulate a crash."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from moments import around
 from kvorum.guests.config import GuestConfig
 
 FACTS: Any = None
-"""Nothing is started here."""
+"""Not needed, because no guest is started."""
 VMIDS = (100, 101)
 
 
 class ImagesWorld:
-    """One node under a directory, with the storages ``local`` and ``other``; VMs 100 and 101 may be there."""
+    """A node in a directory, with the storages ``local`` and ``other`` and optionally VMs 100 and 101."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
@@ -31,7 +31,7 @@ class ImagesWorld:
         self.log = Lines()
 
     async def configure(self, texts: dict[int, str]) -> None:
-        """Write the storages, and these guests' configurations."""
+        """Writes storage.cfg and the given guest configurations."""
         storages = f"dir: local\n\tpath {self.root}/vz\n\tcontent images\n\n"
         storages += f"dir: other\n\tpath {self.root}/other\n\tcontent images\n"
         await self.store.write("storage.cfg", storages)
@@ -39,7 +39,7 @@ class ImagesWorld:
             await self.store.write(config_path(vmid), text)
 
     async def next_daemon(self) -> None:
-        """Do what a daemon does at its start."""
+        """Runs the recovery that the daemon runs at start-up."""
         await self.node.unfinished.settle_earlier()
         await self.node.snapshots.settle_earlier()
         await self.node.templates.settle_earlier()
@@ -60,7 +60,7 @@ class ImagesWorld:
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """What is there when the daemon dies: a copy of the node's directory, and the store."""
+    """The state after a crash of the daemon: a copy of the node's directory, and the guest configurations."""
 
     at: Path
     texts: dict[int, str]
@@ -68,13 +68,13 @@ class Moment:
 
 
 async def copy_of(world: ImagesWorld, at: Path) -> Any:
-    """Another world of the same kind, with all that one has."""
+    """Returns a complete copy of ``world`` in the directory ``at``."""
     shutil.copytree(world.root, at)
     return await opened(type(world), at, world.texts)
 
 
 async def opened(kind: type[ImagesWorld], at: Path, texts: dict[int, str]) -> Any:
-    """What a next daemon finds under a directory."""
+    """Opens the node in the directory ``at``, as a restarted daemon would find it."""
     world = kind(at)
     await world.configure(texts)
     return world
@@ -83,7 +83,7 @@ async def opened(kind: type[ImagesWorld], at: Path, texts: dict[int, str]) -> An
 async def moments_of(
     world: ImagesWorld, writes: Iterable[tuple[Any, str]], step: Callable[[Any], Awaitable[None]], place: Path
 ) -> list[Moment]:
-    """Take a step; the node is copied before and after each of its writes."""
+    """Runs ``step`` and copies the node before and after each of its writes."""
     found: list[Moment] = []
 
     def copied(when: str) -> None:
@@ -104,7 +104,11 @@ async def fails_at(
     number: int,
     error: BaseException,
 ) -> bool:
-    """Take a step whose write of this number fails; whether it had so many, and ended otherwise."""
+    """Runs ``step`` and raises ``error`` at point ``number``.
+
+    There is one point before and one after each write, counted from 0. Returns True if the step ended before
+    it reached that point.
+    """
     count = 0
 
     def fails(when: str) -> None:
@@ -124,7 +128,7 @@ def config_path(vmid: int) -> str:
 
 
 def image_io(path: Path, format: str, command: str) -> str:
-    """What qemu-io says to a command; raises where it fails."""
+    """Runs a qemu-io command and returns its output. Raises if the command fails."""
     flags = ["-r"] if command.startswith("read") else []
     arguments = ["qemu-io", *flags, "-f", format, "-c", command, str(path)]
     return subprocess.run(arguments, check=True, capture_output=True, text=True).stdout

@@ -1,4 +1,4 @@
-"""The schema of the known API, ``shared/pve-apidoc.json`` beside the repository, for tests that walk it."""
+"""Loads the schema of the Proxmox VE API from ``shared/pve-apidoc.json`` next to the repository."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ needs_schema = pytest.mark.skipif(SCHEMA is None, reason=f"there is no {NAME} be
 
 @functools.cache
 def known_methods() -> dict[tuple[str, str], Facts]:
-    """The facts of every method, by verb and path; none where the schema is missing."""
+    """Returns each method's schema by verb and path. The result is empty if the file is missing."""
     listed = json.loads(SCHEMA.read_text())["methods"] if SCHEMA else []
     return {(each["method"], each["path"]): each for each in listed}
 
 
 def allowed_values(facts: Facts) -> list[str]:
-    """Values that the schema allows for a parameter; empty: its form is told in prose."""
+    """Returns valid values for a parameter; none if the schema describes its format only in prose."""
     if facts.get("enum"):
         return [str(value) for value in facts["enum"]]
     if facts.get("type") == "boolean":

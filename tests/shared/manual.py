@@ -1,7 +1,6 @@
-"""The commands that the documentation shows, as its readers type them.
+"""Extracts the shell commands from the documentation.
 
-A block of the language ``console`` whose prompt names a node (``n1# qm list``) is also run, by
-``tests/lab/test_manual.py``.
+``tests/lab/test_manual.py`` also runs the ``console`` blocks whose prompt names a node (``n1# qm list``).
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ ROOT = Path(__file__).parents[2]
 PAGES = sorted(
     path for path in (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")) if ROOT / "docs/api" not in path.parents
 )
-"""All pages that people write; docs/api is generated."""
+"""All pages except the generated ones in docs/api."""
 TRANSLATED = sorted((ROOT / "docs" / "de").glob("*.md"))
 """The German pages, with the same commands as the English ones."""
 
@@ -33,18 +32,18 @@ class Shown:
     line: int
     text: str
     node: str = ""
-    """The node whose prompt stands before it."""
+    """The node named in the prompt."""
     output: tuple[str, ...] = ()
     """The lines that the page shows below it."""
     inline: bool = False
-    """Whether it stands within a sentence, where its arguments may be missing."""
+    """Whether the command is part of a sentence, where arguments may be left out."""
 
     def __str__(self) -> str:
         return f"{self.page.relative_to(ROOT)}:{self.line}: {self.text}"
 
 
 def commands(page: Path) -> Iterator[Shown]:
-    """All command lines of a page, those of blocks first."""
+    """Yields all command lines of a page, those in code blocks first."""
     text = page.read_text()
     for block in _BLOCK.finditer(text):
         yield from _of_block(page, text, block)
@@ -55,7 +54,7 @@ def commands(page: Path) -> Iterator[Shown]:
 
 
 def _of_block(page: Path, text: str, block: re.Match[str]) -> Iterator[Shown]:
-    """A block's command lines. In a ``console``, lines without a prompt are output."""
+    """Yields a block's command lines. In a ``console`` block, lines without a prompt are output."""
     if block["language"] not in ("", "console", "sh"):
         return
     shown: Shown | None = None
@@ -77,7 +76,7 @@ def _of_block(page: Path, text: str, block: re.Match[str]) -> Iterator[Shown]:
 
 
 def simple_commands(text: str) -> Iterator[list[str]]:
-    """The words of each command in a shell's line; raises ``ValueError`` where a quote is open."""
+    """Yields the words of each command in a shell line. Raises ``ValueError`` for an unclosed quote."""
     lexer = shlex.shlex(text, posix=True, punctuation_chars=True)
     lexer.whitespace_split = True
     lexer.commenters = "#"

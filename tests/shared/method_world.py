@@ -1,4 +1,4 @@
-"""One node without QEMU, and the methods on guests as its root calls them."""
+"""Calls the guest API methods as root on one node without QEMU."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from kvorum.storage import Storages
 
 CONF = "nodes/n1/qemu-server/100.conf"
 FACTS: Any = None
-"""Nothing is started here."""
+"""Not needed, because no guest is started."""
 
 
 class World:
-    """One node under a directory, and the methods as its root calls them."""
+    """A node in a directory. Its methods are called as root."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
@@ -43,7 +43,7 @@ class World:
         await self.store.write("storage.cfg", text)
 
     async def do(self, method: Callable[..., Awaitable[Work | None]], values: dict[str, object]) -> None:
-        """Call a method and carry its work out."""
+        """Calls a method and runs the task that it returns."""
         kind = method.__annotations__["p"]
         if isinstance(kind, str):
             kind = getattr(sys.modules[method.__module__], kind)
@@ -64,7 +64,7 @@ class World:
         return GuestConfig.parse(100, file.text) if file is not None else None
 
     def assert_sound(self) -> None:
-        """The guest is whole or not there; no image is nobody's; nothing is noted."""
+        """Asserts that the guest is complete or absent, with no orphaned image and no intent log entry."""
         config, named = self.config(), set()
         if config is not None:
             assert config.lock is None

@@ -1,4 +1,4 @@
-"""A guest that migrates between two nodes of one process, and the checks of where it is in the end."""
+"""Creates a guest for migrations between two in-process nodes, and checks where it ends up."""
 
 from __future__ import annotations
 
@@ -40,7 +40,8 @@ async def assert_at_target(world: World) -> None:
     assert world.shared.read("nodes/n1/qemu-server/100.conf") is None
     file = world.shared.read("nodes/n2/qemu-server/100.conf")
     assert file is not None and "lock:" not in file.text
-    # Where the source's word came late, the target has gone on by the store's and is not at its end yet.
+    # If the source's call came late, the target resumed on the commit in the store and may still be cleaning
+    # up.
     async with asyncio.timeout(10):
         while list(world.nodes["n2"].paths.state.glob("incoming/*.json")):
             await asyncio.sleep(0.01)

@@ -1,4 +1,4 @@
-"""Tells a test of every moment at which a daemon may die: before and after each write of a change."""
+"""Calls a test back wherever a daemon may crash: before and after each write of an operation."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 
 
 def around(patch: pytest.MonkeyPatch, writes: Iterable[tuple[Any, str]], told: Callable[[str], None]) -> None:
-    """Have every write, an owner and the name of its function, tell before and after it is made."""
+    """Patches each function in ``writes`` (owner, name) to call ``told`` before and after it runs."""
     for owner, name in writes:
         patch.setattr(owner, name, _telling(getattr(owner, name), name, told))
 

@@ -18,7 +18,7 @@ CLIENT, SECRET = "kvorum", "client: secret"
 
 
 class OpenIdProvider:
-    """What it says about the user and in its tokens can be changed by a test."""
+    """The provider. A test can change the user's details and the claims in the tokens."""
 
     def __init__(self) -> None:
         self.keys = KeySet([RSAKey.generate_key(2048, {"kid": "a"}), RSAKey.generate_key(2048, {"kid": "b"})])
@@ -31,7 +31,7 @@ class OpenIdProvider:
         self._codes: dict[str, dict[str, str]] = {}
 
     def log_in(self, url: str) -> dict[str, str]:
-        """Do what a browser does at ``url``; returns what the provider adds to the redirect."""
+        """Visits ``url`` like a browser. Returns the parameters that the provider adds to the redirect."""
         query = {name: values[0] for name, values in parse_qs(urlsplit(url).query).items()}
         assert url.startswith(f"{self.issuer}/login?")
         assert query["response_type"] == "code" and query["code_challenge_method"] == "S256"
@@ -41,7 +41,7 @@ class OpenIdProvider:
         return {"code": code, "state": query["state"]}
 
     async def describe(self, request: web.Request) -> web.Response:
-        """The discovery document."""
+        """Returns the discovery document."""
         return web.json_response(
             {
                 "issuer": self.issuer,
@@ -53,7 +53,7 @@ class OpenIdProvider:
         )
 
     async def exchange(self, request: web.Request) -> web.Response:
-        """A code for tokens, once, and only for who began the login."""
+        """Exchanges a code for tokens, only once and only for the client that began the login."""
         form = await request.post()
         asked = self._codes.pop(str(form["code"]), None)
         digest = hashlib.sha256(str(form["code_verifier"]).encode()).digest()
@@ -70,11 +70,11 @@ class OpenIdProvider:
         return web.json_response({"access_token": "access", "token_type": "Bearer", "id_token": token})
 
     async def tell_keys(self, request: web.Request) -> web.Response:
-        """The public keys."""
+        """Returns the public keys."""
         return web.json_response(self.keys.as_dict(private=False))
 
     async def tell_user(self, request: web.Request) -> web.Response:
-        """More about the user."""
+        """Answers the userinfo request."""
         assert request.headers["Authorization"] == "Bearer access"
         return web.json_response(self.userinfo)
 

@@ -1,8 +1,7 @@
-"""A QEMU as its monitor shows it: devices and what stands behind them, copies of disks, a migration.
+"""A fake QEMU behind a QMP socket, with devices, their backends, disk mirrors and migration.
 
-It speaks QMP over a socket, so the real ``Monitor`` is at the other end. Each command can be refused,
-answered late, or be the last one that QEMU lives to see. Commands are carried out one after the other, as
-QEMU's main loop does; those out of band at once.
+The real ``Monitor`` connects to it. A test can have each command refused, answered late, or end QEMU.
+Commands run one after the other, as in QEMU's main loop; out-of-band commands run at once.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ LATE_S = 0.4
 
 
 class Refused(Exception):
-    """What QEMU says when it does not do something; ``kind`` is its error class."""
+    """A QMP error; ``kind`` is its error class."""
 
     def __init__(self, text: str, kind: str = "GenericError") -> None:
         super().__init__(text)
@@ -27,7 +26,7 @@ class Refused(Exception):
 
 
 class Process:
-    """The process, as ``RunningGuest`` knows it."""
+    """The process interface that ``RunningGuest`` uses."""
 
     pid = 1
     status: int | None = 0
@@ -55,8 +54,11 @@ class Process:
 
 
 class QmpServer:
-    """One QEMU. ``fate`` says what becomes of each command, by its number and name: ``""``, ``refused``,
-    ``late`` or ``gone``."""
+    """One fake QEMU.
+
+    ``fate`` gets each command's number and name and returns its outcome: ``""`` (normal), ``refused``,
+    ``late`` or ``gone``.
+    """
 
     def __init__(self) -> None:
         self.process = Process()
@@ -142,7 +144,7 @@ class QmpServer:
             writer.close()
         self.process.ended.set()
 
-    # Commands, as QEMU's QMP reference has them
+    # Commands, following QEMU's QMP reference
 
     def do_qmp_capabilities(self, **_: object) -> None:
         return
@@ -312,7 +314,7 @@ def _file(path: str) -> dict[str, object]:
 
 
 async def _requests(reader: asyncio.StreamReader) -> AsyncIterator[dict[str, Any]]:
-    """What the client sends: objects one after the other, with nothing between them."""
+    """Yields the client's requests, which are JSON objects without separators."""
     text = ""
     while part := await reader.read(1 << 16):
         text += part.decode()

@@ -1,4 +1,4 @@
-"""Two nodes of one process with a replication job between them, and a guest whose writes the test makes."""
+"""Two in-process nodes with a replication job, and a guest whose disks the test writes to."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ UUID = "6e7c2b1a-7f3d-4f0e-9c55-0d1b6a3f8e21"
 
 
 class DirectPeers(Peers):
-    """Calls the target's receiver; ``before`` is called with the name of each call."""
+    """Calls the target's receiver directly. The call named in ``gone_at`` raises ``Unreachable``."""
 
     def __init__(self, receiver: Receiver) -> None:
         self.receiver = receiver
@@ -56,7 +56,7 @@ class DirectPeers(Peers):
 
 
 def as_answered(value: object) -> object:
-    """A value as it arrives from the API."""
+    """Returns ``value`` as a client would receive it from the API."""
     return json.loads(to_json(plain(msgspec.to_builtins(value))))
 
 
@@ -98,22 +98,22 @@ class Replication:
         return sent
 
     async def idle(self) -> None:
-        """Wait until the last run has been cleaned up after. The volumes stay open."""
+        """Waits for the clean-up after the last run. The volumes stay open."""
         async with self.receiver.alone("100-0", while_served=True):
             return
 
     async def settled(self) -> None:
-        """Wait until the last run has been cleaned up after, and the volumes are closed."""
+        """Waits for the clean-up after the last run, and until the volumes are closed."""
         async with self.receiver.alone("100-0"):
             return
 
     async def close(self) -> None:
-        """End the processes of replication."""
+        """Ends the sender's and the receiver's processes."""
         await self.sender.close()
         await self.receiver.close()
 
     async def take_over(self) -> None:
-        """Node n1 is lost: n2 takes its guest."""
+        """Makes n2 take over the guest, as after the loss of n1."""
         node = self.world.nodes["n2"]
         await take_over(
             node.manager, node.storages, node.unfinished, self.receiver, "100-0", "root@pam", self.log
@@ -135,7 +135,7 @@ class Replication:
         return replica
 
     def holds(self) -> list[list[int]]:
-        """The byte at the begin of each MiB of each disk, in the newest restore point."""
+        """Returns the first byte of each MiB of each disk in the newest restore point."""
         newest, found = self.replica().newest, []
         assert newest is not None
         for key in KEYS:

@@ -1,6 +1,6 @@
-"""Creates repositories of restic that open at once, and locks in them, by restic's published format.
+"""Creates restic repositories that open quickly, and locks in them, following restic's published format.
 
-With a key from ``restic init``, each command would first compute for half a second.
+With a key from ``restic init``, each command would spend half a second on key derivation.
 """
 
 import base64
@@ -36,7 +36,7 @@ def create_repository(path: Path) -> None:
 
 
 def lock(path: Path, *, exclusive: bool, pid: int = 0) -> Path:
-    """Add the lock of another node, or with ``pid`` that of a process on this one."""
+    """Adds a lock held by another node or, with ``pid``, by a local process."""
     now, host = datetime.datetime.now(datetime.UTC).isoformat(), socket.gethostname() if pid else "elsewhere"
     content = {"time": now, "exclusive": exclusive, "hostname": host, "pid": pid}
     return _store(path / "locks", _sealed(_MASTER, content))

@@ -1,4 +1,4 @@
-"""Backups as a Proxmox VE server writes them, of small disks."""
+"""Writes small backup archives in the format of Proxmox VE."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from kvorum.backup.archive.header import Device, Header
 def write_archive(
     path: Path, config: str, disks: Mapping[str, bytes], firewall: str = "", compress: str = "zst"
 ) -> Path:
-    """An archive with a configuration, and disks by the names of their devices."""
+    """Writes an archive with a configuration and ``disks``, which maps device names to contents."""
     path.parent.mkdir(parents=True, exist_ok=True)
     texts = {"qemu-server.conf": config, "qemu-server.fw": firewall}
     configs = {name: text.encode() for name, text in texts.items() if text}

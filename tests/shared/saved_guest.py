@@ -1,4 +1,4 @@
-"""A guest on a node of a small world, with disks and a storage for its backups."""
+"""A guest on an in-process node, with disks and a backup storage."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ needs_qemu = pytest.mark.skipif(not shutil.which(QEMU), reason="no QEMU here")
 
 
 class News:
-    """What was told of backups."""
+    """Records the reports of finished backups and jobs."""
 
     def __init__(self) -> None:
         self.good: list[int] = []
@@ -40,7 +40,7 @@ class News:
 
 
 class Saved:
-    """VM 100 with two disks, one that is left out, and a storage for backups."""
+    """VM 100 with two disks to back up, one excluded disk, and a backup storage."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -78,7 +78,7 @@ class Saved:
         return sorted(self.dump.glob("*.vma*"))
 
     async def restored(self, archive: Path) -> GuestConfig:
-        """VM 101, made of a backup."""
+        """Restores a backup as VM 101 and returns its configuration."""
         restores = Restores(
             self.node.manager, self.node.storages, self.node.unfinished, self.world.root / "scratch"
         )
@@ -93,6 +93,6 @@ class Saved:
         image_io(kind.path(volume), kind.format(volume), f"read -P {pattern} {at}")
 
     def assert_free(self) -> None:
-        """No lock, no half file, no record is left."""
+        """Asserts that no lock, partial file or record is left."""
         assert self.node.manager.registry.lock(100) == ""
         assert not list(self.dump.glob("*.part")) and not list((self.node.paths.state / "backups").glob("*"))

@@ -1,6 +1,6 @@
-"""An OpenLDAP server (slapd) on loopback, with a few people and groups.
+"""Runs an OpenLDAP server (slapd) on loopback, with a few users and groups.
 
-It is the system's own, or Debian's package, unpacked below build/ and not installed.
+Uses the installed slapd if there is one. Otherwise it unpacks Debian's package below build/.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ class Slapd:
     port: int
     tls_port: int
     authority: Path
-    """The certificate that the server's is signed by."""
+    """The CA certificate that signed the server's certificate."""
 
 
 def _program() -> tuple[Path, Path]:

@@ -1,4 +1,4 @@
-"""A security key in software (WebAuthn): it makes the answers that a browser sends for its user's key."""
+"""A WebAuthn security key in software. It produces the responses that a browser would send."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ PRESENT, ATTESTED = 0x01, 0x40
 
 
 class SoftAuthenticator:
-    """One key at one page. ``counter`` is the number of its signatures; some keys always send 0."""
+    """One key for one origin. ``counter`` counts its signatures; some real keys always send 0."""
 
     def __init__(self, origin: str, *, counts: bool = True) -> None:
         self.origin = origin

@@ -1,5 +1,7 @@
-"""A SPICE client, written from the protocol's description (spice-space.org, "Spice Protocol"): it links
-channels, does what a server asks of it, and looks at pictures. What carries its bytes is another class's."""
+"""A SPICE client, written from the specification (spice-space.org, "Spice Protocol").
+
+It links channels, answers the server's requests and inspects pictures. Subclasses provide the transport.
+"""
 
 from __future__ import annotations
 
@@ -16,9 +18,9 @@ OK, PERMISSION_DENIED = 0, 7
 BY_PASSWORD = 1
 AUTH_SELECTION, MINI_HEADER = 1 << 0, 1 << 3
 USUAL = AUTH_SELECTION | MINI_HEADER
-"""The common capabilities of a client of today."""
+"""The common capabilities of a current client."""
 _PREFERRED_COMPRESSION = 1 << 6
-"""A capability of the display's channel."""
+"""A capability of the display channel."""
 
 _SET_ACK, _PING, _MAIN_INIT = 3, 4, 103
 _DRAW_COPY, _SURFACE_CREATE = 304, 314
@@ -30,13 +32,13 @@ _BITMAP, _PALETTE_IN_CACHE, _CLIP_BY_RECTANGLES = 0, 2, 1
 
 @dataclass(frozen=True)
 class Picture:
-    """What a display showed."""
+    """A summary of a picture on the display."""
 
     width: int
     height: int
-    """Of the whole screen."""
+    """The size is that of the whole screen."""
     colours: int
-    """How many different pixels the part had that was drawn."""
+    """The number of distinct colours in the drawn area."""
 
 
 class SpiceChannel:
@@ -46,15 +48,15 @@ class SpiceChannel:
         self._window = self._taken = 0
 
     async def exactly(self, size: int) -> bytes:
-        """So many bytes of the server's."""
+        """Reads exactly ``size`` bytes from the server."""
         raise NotImplementedError
 
     async def put(self, data: bytes) -> None:
-        """Give the server bytes."""
+        """Sends bytes to the server."""
         raise NotImplementedError
 
     async def link(self, password: str, kind: int = MAIN, connection: int = 0, caps: int = USUAL) -> int:
-        """Ask for the channel; what the server says in the end, 0 being yes."""
+        """Links the channel and returns the server's result code; 0 means success."""
         async with asyncio.timeout(30):
             await self.put(hello(kind, connection, caps))
             head = await self.exactly(16)
@@ -63,7 +65,7 @@ class SpiceChannel:
             return int(struct.unpack("<I", await self.exactly(4))[0])
 
     async def session_number(self) -> int:
-        """The number that a new session is told by the main channel's first message."""
+        """Returns the session id from the main channel's init message."""
         async with asyncio.timeout(30):
             while True:
                 kind, body = await self.message()
@@ -71,7 +73,7 @@ class SpiceChannel:
                     return int(struct.unpack_from("<I", body)[0])
 
     async def picture(self) -> Picture:
-        """The display's first picture of more than one colour."""
+        """Returns the first picture that has more than one colour."""
         async with asyncio.timeout(60):
             await self.say(_DISPLAY_INIT, struct.pack("<BqBi", 1, 1 << 20, 1, 1 << 20))
             await self.say(_COMPRESS_BY, _NOT_AT_ALL)
@@ -84,7 +86,7 @@ class SpiceChannel:
                     return Picture(width, height, colours)
 
     async def message(self) -> tuple[int, bytes]:
-        """The next message with a short header; what the server asks of every client is done."""
+        """Reads the next message (mini header). Answers pings and sends acknowledgements."""
         kind, size = struct.unpack("<HI", await self.exactly(6))
         body = await self.exactly(size)
         if kind == _SET_ACK:
@@ -104,7 +106,7 @@ class SpiceChannel:
 
 
 class Client(Ends, SpiceChannel):
-    """Over the websocket that the daemon has, as which it is given to it."""
+    """A channel over an in-process websocket. Pass this object to the daemon as its websocket."""
 
     def __init__(self) -> None:
         SpiceChannel.__init__(self)
@@ -115,7 +117,7 @@ class Client(Ends, SpiceChannel):
 
 
 def hello(kind: int, connection: int = 0, caps: int = USUAL) -> bytes:
-    """What a client says first."""
+    """Returns the client's link message."""
     words = (caps, _PREFERRED_COMPRESSION) if kind == DISPLAY else (caps,)
     body = struct.pack(f"<IBBIII{len(words)}I", connection, kind, 0, 1, len(words) - 1, 18, *words)
     return struct.pack("<4sIII", b"REDQ", 2, 2, len(body)) + body
@@ -124,13 +126,13 @@ def hello(kind: int, connection: int = 0, caps: int = USUAL) -> bytes:
 def _encrypted(key: bytes, password: str) -> bytes:
     public = serialization.load_der_public_key(key)
     assert isinstance(public, rsa.RSAPublicKey)
-    how = padding.OAEP(padding.MGF1(hashes.SHA1()), hashes.SHA1(), None)  # the protocol's
+    how = padding.OAEP(padding.MGF1(hashes.SHA1()), hashes.SHA1(), None)  # required by the protocol
     return public.encrypt(password.encode() + b"\0", how)
 
 
 def _pixels(body: bytes) -> tuple[int, ...]:
-    """The pixels of 32 bits that a copy brings, as a bitmap with nothing in front of them but its head."""
-    at = 4 + 16  # the surface, where it goes
+    """Returns the 32-bit pixels of a DRAW_COPY message that contains an uncompressed bitmap."""
+    at = 4 + 16  # skip the surface id and the target rectangle
     clip, at = body[at], at + 1
     if clip == _CLIP_BY_RECTANGLES:
         at += 4 + 16 * int(struct.unpack_from("<I", body, at)[0])

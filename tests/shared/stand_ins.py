@@ -1,4 +1,4 @@
-"""What stands in for a daemon's parts where one of its methods is called alone."""
+"""Fakes of a daemon's parts, for tests that call one API method directly."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from kvorum.interface import Identity
 
 
 class Everything:
-    """An authority that allows it all."""
+    """An authority that allows everything."""
 
     def allowed(self, identity: Identity, path: str, privilege: str) -> bool:
         return True
@@ -21,7 +21,7 @@ class Everything:
 
 
 class Lines:
-    """A task's log that remembers."""
+    """A task log that records its lines."""
 
     def __init__(self) -> None:
         self.lines: list[str] = []
@@ -29,7 +29,7 @@ class Lines:
 
     @property
     def text(self) -> str:
-        """All that was said, warnings last."""
+        """The whole log, with the warnings last."""
         return "\n".join([*self.lines, *self.warnings])
 
     def line(self, text: str) -> None:

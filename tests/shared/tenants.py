@@ -1,4 +1,4 @@
-"""Guests of several owners on one node, and calls of its methods with few rights."""
+"""Guests of several owners on one node, for calling API methods with limited privileges."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ MINE, THEIRS, TEMPLATE = 100, 200, 300
 
 
 class Rights:
-    """An authority that allows what it has been given."""
+    """An authority that allows only the given (path, privilege) pairs."""
 
     def __init__(self, given: set[tuple[str, str]]) -> None:
         self.given = given
@@ -52,7 +52,10 @@ class Tenants:
             await self.store.write(f"nodes/n1/qemu-server/{vmid}.conf", text)
 
     async def call(self, name: str, given: set[tuple[str, str]], **parameters: object) -> object:
-        """One of the methods, as ``owner@pve`` with these rights; its answer, or its task, not run."""
+        """Calls a method as ``owner@pve`` with these privileges.
+
+        Returns its result, or its task unstarted.
+        """
         services = Services()
         node = self.node
         for kind, service in ((GuestManager, node.manager), (Storages, node.storages),

@@ -1,4 +1,4 @@
-"""A console's websocket without a server: both of its ends in one process."""
+"""Both ends of a console's websocket in one process, without a server."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from kvorum.guests.console.rfb import ByteStream
 
 
 class Ends:
-    """What the daemon has is this itself: it receives what is ``put`` here, and sends to ``stream``."""
+    """Acts as the daemon's websocket. The test sends with ``put`` and reads from ``stream``."""
 
     def __init__(self) -> None:
         self.typed: asyncio.Queue[bytes | None] = asyncio.Queue()
@@ -22,9 +22,9 @@ class Ends:
         await self.shown.put(data)
 
     async def put(self, data: bytes) -> None:
-        """Say something to the daemon."""
+        """Sends data to the daemon."""
         await self.typed.put(data)
 
     async def close(self) -> None:
-        """Go, as a client does."""
+        """Closes the client's end."""
         await self.typed.put(None)
