@@ -1,13 +1,14 @@
-"""Requests per second and latencies of the API: ``python bench/api.py [SECONDS]``.
+"""Measures the API's requests per second and latencies: ``python bench/api.py [SECONDS]``.
 
-Two nodes on loopback in one process, with 32 nodes and 2,000 guests in the store, against a bare aiohttp
-"hello" over TLS in a process of its own; the load comes from a third, over connections that are kept. All the
-while each node publishes new figures of itself and its guests every 2 s, as real ones do. "All new" is a
-request before which every node has published: nothing that was kept of guests serves it. "Few rights" is the
-list of a user who may see a tenth of the guests, each by an entry of its own. The forwarded request goes to
-the other node, so its latency has two TLS connections but no cable in it. Events: 200 listeners while the
-store changes 1,000 times a second; how far behind is taken at the oldest event of each piece that a listener
-reads.
+Two nodes run on loopback in one process, with 32 nodes and 2,000 guests in the store. The baseline is a bare
+aiohttp "hello" over TLS in a second process. A third process generates the load over keep-alive connections.
+Like a real node, each node publishes new statistics of itself and its guests every 2 s.
+
+- "all new": every node has published since the last request, so no cached guest data can be used.
+- "few rights": the user may see a tenth of the guests, each through its own ACL entry.
+- "forwarded": the request goes to the other node, over two TLS connections but no physical network.
+- "events": 200 listeners, while the store changes 1,000 times a second. The lag is measured at the oldest
+  event of each chunk that a listener reads.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ PATHS = {
 
 
 async def serve_bare(port: int, certificate: Path) -> None:
-    """The baseline: the least that answers over TLS."""
+    """Runs the baseline: a minimal HTTPS server."""
 
     async def hello(request: web.BaseRequest) -> web.StreamResponse:
         return web.Response(body=b'{"data":"hello"}')
@@ -62,9 +63,9 @@ async def serve_bare(port: int, certificate: Path) -> None:
 
 
 async def serve_ours(port: int, root: Path) -> None:
-    """Nodes n01 and n02, told what to do by lines on stdin.
+    """Runs the nodes n01 and n02, and reads commands from stdin.
 
-    ``news``: every node publishes new figures. ``changes``: n01's store changes for ``EVENTS_S`` seconds.
+    ``news``: every node publishes new statistics. ``changes``: n01's store changes for ``EVENTS_S`` seconds.
     """
     from kvorum.access import GeneratedPassword
     from kvorum.cluster.node_files import ensure_node_files
@@ -91,7 +92,7 @@ async def serve_ours(port: int, root: Path) -> None:
             realms = [GeneratedPassword(PASSWORD)]
             await stack.enter_async_context(pvedaemon.running(store, paths, realms, port))
             await stack.enter_async_context(pveproxy.running(store, paths, realms, port, addresses[name]))
-        for own, other in (stores, stores[::-1]):  # what is trusted is the certificates themselves
+        for own, other in (stores, stores[::-1]):  # nodes trust each other's exact certificate
             path = f"nodes/{own.node}/pve-ssl.pem"
             await other.write(path, own.read(path).data)
         parts = [stores[0].read(f"nodes/n01/pve-ssl.{end}") for end in ("pem", "key")]
@@ -114,7 +115,7 @@ async def serve_ours(port: int, root: Path) -> None:
 
 
 async def populate(store: Any, nodes: list[str]) -> None:
-    """Guests of every node: their files, what their nodes have published, and who may see them."""
+    """Fills the store with every node's guests, their statistics, and the ACL entries for them."""
     from kvorum.store import Write
 
     for index in range(GUESTS):
@@ -129,7 +130,7 @@ async def populate(store: Any, nodes: list[str]) -> None:
 
 
 async def _publish(store: Any, node: str, nodes: list[str]) -> None:
-    """What ``node`` tells of itself and its guests, with figures it has not told before."""
+    """Publishes new statistics of ``node`` and its guests."""
     from kvorum.guests.status.statistics import KEY, GuestRecord
     from kvorum.node import record
 
@@ -142,7 +143,7 @@ async def _publish(store: Any, node: str, nodes: list[str]) -> None:
         )
         for index in range(nodes.index(node), GUESTS, len(nodes))
     ]  # fmt: skip
-    own, store._node = store.node, node  # it speaks for the others too; no await between gives up the turn
+    own, store._node = store.node, node  # publish as that node; no await below yields to another task
     about = record.NodeRecord(now % 997 / 1000, 16, 1 << 34, 1 << 36, 1 << 33, 1 << 38, 1000, "1")
     await store.publish(KEY, msgspec.msgpack.encode(guests), 86400)
     await store.publish(record.KEY, record.encode(about), 86400)
@@ -158,7 +159,7 @@ async def _publish_at_pace(store: Any, nodes: list[str]) -> None:
 
 
 class Connection:
-    """One kept connection, with the least a client can do."""
+    """A minimal HTTP client on one keep-alive connection."""
 
     def __init__(self, port: int, headers: str) -> None:
         self._port = port
@@ -180,7 +181,7 @@ class Connection:
 
 
 async def load(pid: int, port: int, headers: str, path: str, seconds: float) -> dict[str, float]:
-    """Latencies over one connection; over several, requests per second and CPU time of ``pid`` for each."""
+    """Measures latency on one connection, then throughput and CPU time of ``pid`` per request on several."""
     connections = [Connection(port, headers) for _ in range(CONNECTIONS)]
     for one in connections:
         await one.open()
@@ -214,7 +215,7 @@ async def load(pid: int, port: int, headers: str, path: str, seconds: float) -> 
 
 
 async def load_after_news(port: int, headers: str, ours: subprocess.Popen[str]) -> dict[str, float]:
-    """Latencies of /cluster/resources when every node has published since the last one."""
+    """Measures the latency of /cluster/resources when every node has published since the last request."""
     assert ours.stdin and ours.stdout
     connection = Connection(port, headers)
     await connection.open()
@@ -231,7 +232,7 @@ async def load_after_news(port: int, headers: str, ours: subprocess.Popen[str]) 
 
 
 async def listen(port: int, headers: str, ours: subprocess.Popen[str]) -> dict[str, float]:
-    """How far behind ``LISTENERS`` listeners are, in seconds, and how many events each got."""
+    """Measures the lag of ``LISTENERS`` listeners in seconds, and how many events they received."""
     behind: list[float] = []
     heard = [0] * LISTENERS
     ready = asyncio.Event()
@@ -302,7 +303,7 @@ async def measure(seconds: float, root: Path) -> None:
     try:
         headers = await _login(port)
         rounds = []
-        for _ in range(ROUNDS):  # in turns, so that both see the same machine
+        for _ in range(ROUNDS):  # alternate, so that both see the same machine load
             hello = await load(bare.pid, bare_port, "", "/", seconds / ROUNDS)
             rounds.append((hello, await load(ours.pid, port, headers, PATHS["/version"], seconds / ROUNDS)))
         ratios = [ratio(version["per_s"], hello["per_s"]) or 0.0 for hello, version in rounds]
@@ -354,7 +355,7 @@ def _cpu_s(pid: int) -> float:
 
 
 def _ticket(user: str, root: Path) -> str:
-    """A ticket of a user who needs no password here: signed with the cluster's key, as a login would."""
+    """Returns an authorization header for ``user``, signed with the cluster's key instead of a login."""
     from kvorum.access.signing import private_key
     from kvorum.access.tickets import user_ticket
 
@@ -363,7 +364,7 @@ def _ticket(user: str, root: Path) -> str:
 
 
 def main(*arguments: str) -> None:
-    """Measure, or be one of the servers that are measured."""
+    """Runs the measurement, or one of the measured servers."""
     match arguments:
         case ("--ours", port, root):
             asyncio.run(serve_ours(int(port), Path(root)))

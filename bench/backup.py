@@ -2,22 +2,24 @@
 
 Needs QEMU, zstd and nbdcopy (Debian's packages qemu-system-x86, qemu-utils, zstd and libnbd-bin), but no lab.
 
-``backup``: ``vzdump`` with zstd, which also reads the file back; its baseline is ``nbdcopy`` piped through
-``zstd`` with as many threads, and synced. ``same_level`` has the level of our archives, not zstd's default.
-``restore``: ``qmrestore`` to a disk without a format and to one of the format qcow2; the baseline of both is
-``zstd -d`` into a file, and synced. They are done in turns, on one disk of the machine. ``memory_mib`` is the
-most that the worker had, with that disk and with an empty one of ``--large`` GiB.
+``backup``: ``vzdump`` with zstd, which also reads the file back. The baseline is ``nbdcopy`` piped through
+``zstd`` with the same number of threads, then synced. ``same_level`` uses our compression level for the
+baseline instead of zstd's default.
 
-``guests`` has what guests write, and how long a write takes, with and without a backup of their disk.
-``writing`` does nothing else, 32 KiB at a time, at the end of the disk, which the backup reads last.
-``mixed`` reads and writes 16 KiB at random places, at most 146 times a second. ``without_pauses`` is a
-backup with ``--ionice 6``.
+``restore``: ``qmrestore`` to a raw disk and to a qcow2 disk. The baseline of both is ``zstd -d`` into a file,
+then synced. The runs alternate, on one disk of the machine. ``memory_mib`` is the worker's peak memory, with
+the data disk and with an empty disk of ``--large`` GiB.
 
-``first_write_ms`` is the time of a write of 4 KiB if each one is the first in its block of 64 KiB, without a
-guest and with nobody reading: to the disk alone, and through QEMU's filter that saves the old block.
+``guests``: the write rate and latency of guests, with and without a backup of their disk. ``writing`` writes
+32 KiB at a time without a break, at the end of the disk, which the backup reads last. ``mixed`` reads and
+writes 16 KiB at random offsets, at most 146 times a second. ``without_pauses`` is a backup with ``--ionice
+6``.
 
-On a node, systemd's scopes give guests more of the processors than backups. ``--group`` does the same with a
-control group, whose CPU weight can also keep out other work of this machine.
+``first_write_ms``: the latency of a 4 KiB write that is the first in its 64 KiB block, without a guest or a
+reader. It is measured on the plain disk and through QEMU's copy-before-write filter.
+
+On a node, systemd's scopes give guests more processor time than backups. ``--group`` does the same with a
+control group, whose CPU weight can also shield the run from other work on this machine.
 """
 
 from __future__ import annotations
@@ -60,7 +62,7 @@ MIB, THREADS = 1 << 20, 2
 BLOCK_BYTES = 64 << 10
 DATA, LARGE, WRITING, MIXED, RESTORED = 100, 101, 102, 103, 104
 DEFAULT, OURS = 3, 1
-"""Levels of zstd."""
+"""Compression levels of zstd."""
 _COPY = f'nbdcopy "$0" - | zstd -q -"$2" -T{THREADS} -o "$1" && sync "$1"'
 _UNPACK = 'zstd -q -dc "$0" > "$1" && sync "$1"'
 
@@ -74,7 +76,7 @@ class Written(NamedTuple):
 
 
 class Bench:
-    """A node with guests whose disks are on one storage, and their backups on another of the same disk."""
+    """A node with one storage for its guests' disks and one for backups, both on the same physical disk."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -115,7 +117,7 @@ class Bench:
         return self.node.storages.of(volume).path(volume)
 
     async def back_up(self, vmid: int, ionice: int = 7) -> Path:
-        """Do what ``vzdump`` does; returns the file."""
+        """Backs a guest up like ``vzdump``, and returns the archive."""
         merged = {**BUILT_IN, "storage": "shared", "compress": "zstd", "zstd": THREADS, "ionice": ionice}
         log = Lines()
         with self.watched("backup of an empty disk" if vmid == LARGE else "backup"):
@@ -123,7 +125,7 @@ class Bench:
         return max((self.world.root / "shared/dump").glob(f"vzdump-qemu-{vmid}-*.zst"))
 
     async def restore(self, archive: Path, format: str) -> None:
-        """Do what ``qmrestore`` does for a disk that had this format."""
+        """Restores an archive like ``qmrestore``, to a disk of this format."""
         restores = Restores(
             self.node.manager, self.node.storages, self.node.unfinished, self.world.root / "scratch"
         )
@@ -134,14 +136,14 @@ class Bench:
             await restores.make(prepared, who="root@pam", log=Lines())
 
     async def copy(self, target: Path, level: int) -> None:
-        """The baseline of a backup."""
+        """Runs the baseline of a backup."""
         target.unlink(missing_ok=True)
         async with self.points.take(DATA, "bench", Lines()) as point:
             source = f"nbd+unix:///virtio0?socket={point.disks['virtio0'].socket}"
             await run(_COPY, source, str(target), str(level))
 
     async def guest(self, vmid: int, rounds: int) -> dict[str, dict[str, float]]:
-        """What a guest writes with and without a backup, by turns."""
+        """Measures a guest's writes, alternately with and without a backup."""
         found: dict[str, list[Written]] = {"alone": [], "with_backup": [], "without_pauses": []}
         await self.node.manager.start(vmid)
         await asyncio.sleep(5)
@@ -157,7 +159,7 @@ class Bench:
         }
 
     async def _written(self, vmid: int, work: Awaitable[object]) -> Written:
-        """What the guest writes while something is done."""
+        """Measures the guest's writes while ``work`` runs."""
         before, began = await self._statistics(vmid), time.monotonic()
         await work
         size, count, spent = (b - a for a, b in zip(before, await self._statistics(vmid), strict=True))
@@ -171,7 +173,7 @@ class Bench:
 
     @contextlib.contextmanager
     def watched(self, what: str) -> Iterator[None]:
-        """Note the most memory that a worker has meanwhile."""
+        """Records the workers' peak memory during the block."""
 
         async def watch() -> None:
             while True:
@@ -191,7 +193,7 @@ class Bench:
 
 
 async def first_writes(disk: Path, size: int, rounds: int) -> dict[str, float]:
-    """How long a write takes with and without a copy of the old block, in ms. Overwrites the disk."""
+    """Measures write latency in ms, with and without copy-before-write. Overwrites the disk."""
     scratch = disk.with_name("scratch")
     plain = {
         "driver": "raw",
@@ -221,14 +223,14 @@ async def run(script: str, *words: str) -> None:
 
 
 async def seconds(work: Awaitable[object]) -> float:
-    """How long something takes."""
+    """Returns how many seconds ``work`` takes."""
     began = time.monotonic()
     await work
     return time.monotonic() - began
 
 
 def _fill(path: Path, size: int) -> None:
-    """Give a disk the content of this machine's programs."""
+    """Fills a disk with this machine's files from /usr."""
     with path.open("r+b") as disk:
         source = subprocess.Popen(
             ["tar", "-C", "/usr", "-cf", "-", "lib", "share", "bin"], stdout=subprocess.PIPE
@@ -241,7 +243,7 @@ def _fill(path: Path, size: int) -> None:
 
 
 async def measure(root: Path, rounds: int, data_mib: int, large_gib: int, group: Path | None) -> None:
-    """Do everything in turns, and print the figures."""
+    """Runs all measurements alternately, and prints the figures."""
     world = World(root, await qemu_facts())
     await world.setup()
     bench = Bench(world)

@@ -1,8 +1,9 @@
-"""The baseline: a live migration by nothing but QMP. Runs inside a node, by its own python3.
+"""The baseline: a live migration with plain QMP. Runs inside a node, with the node's python3.
 
-python3 bare_qmp.py SOCKET migrate tcp:HOST:PORT [KEYS]   prints {"total_ms", "downtime_ms"} when it is done;
-                                                          with a folder of keys (tls-creds-psk), under TLS
+python3 bare_qmp.py SOCKET migrate tcp:HOST:PORT [KEYS]
 python3 bare_qmp.py SOCKET quit
+
+``migrate`` prints {"total_ms", "downtime_ms"} at the end. With a folder KEYS (tls-creds-psk), it uses TLS.
 """
 
 import json

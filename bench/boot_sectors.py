@@ -4,12 +4,12 @@ import struct
 
 
 def writing_sector(first: int, end: int) -> bytes:
-    """A boot sector that writes these sectors of its disk again and again, by the BIOS."""
+    """Returns a boot sector that writes the sectors from ``first`` to ``end`` in a loop, using the BIOS."""
     place = struct.pack("<H", 0x7C48)
     code = b"\x31\xc0\x8e\xd8\x8e\xd0\xbc\x00\x7c"  # ds = ss = 0, sp = 7c00
     begin = len(code)
     code += b"\xb2\x80\xbe\x40\x7c\xb8\x00\x43\xcd\x13"  # the first disk, the request at 7c40: write
-    code += b"\x66\x83\x06" + place + b"\x40"  # 64 sectors on
+    code += b"\x66\x83\x06" + place + b"\x40"  # advance by 64 sectors
     code += b"\x66\x81\x3e" + place + struct.pack("<I", end)
     code += b"\x72" + struct.pack("b", begin - len(code) - 2)
     code += b"\x66\xc7\x06" + place + struct.pack("<I", first)
@@ -19,9 +19,10 @@ def writing_sector(first: int, end: int) -> bytes:
 
 
 def mixed_sector(sectors: int, requests: int = 8) -> bytes:
-    """A boot sector that reads and writes 32 of the first ``sectors`` by turns, at random places.
+    """Returns a boot sector that alternately reads and writes 32 sectors at random offsets.
 
-    After each tick of the BIOS's clock (18.2 a second), it makes this many ``requests``.
+    It stays within the first ``sectors``, and makes ``requests`` requests after each tick of the BIOS clock
+    (18.2 a second).
     """
     code = bytes.fromhex(
         "31c08ed88ed0bc007c"  # ds = ss = 0, sp = 7c00

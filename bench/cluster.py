@@ -1,12 +1,17 @@
-"""What a cluster takes to form, to follow and to notice: ``python bench/cluster.py [ROUNDS]``; needs root.
+"""Measures how fast a cluster forms, applies an edit, and detects a dead node. Needs root.
 
-How it forms is measured in a lab of its own (``forming.py``). For the rest three real corosync processes run
-in network namespaces, each with our store, /etc/pve and who follows it (as ``tests/lab/followed_ring.py``
-makes them). ``votes``: from the start of an editor that changes /etc/pve/corosync.conf by hand to every
-corosync running it. ``death``: from the end of a node's corosync, as by a power cut, to the new membership at
-the last of the others; with our totem settings and, as the baseline in the same run, with Debian's defaults
-(token 3000, token_coefficient 650). ``death_qdevice``: the same with two nodes and a QDevice, lab machines
-that lose power, and until the survivor writes (``qdevice_death.py``).
+    python bench/cluster.py [ROUNDS]
+
+``forming.py`` measures forming in its own lab. ``votes`` and ``death`` use three real corosync processes in
+network namespaces. For ``votes``, each also has our store, /etc/pve and the corosync.conf follower
+(``tests/lab/followed_ring.py``).
+
+- ``votes``: from the start of an editor that changes /etc/pve/corosync.conf until every Corosync runs the new
+  version.
+- ``death``: from killing a node's Corosync until all survivors have the new membership. It runs with our
+  totem settings and, as the baseline, with Debian's defaults (token 3000, token_coefficient 650).
+- ``death_qdevice``: the same for a power cut in a lab of two nodes and a QDevice, and also until the survivor
+  can write (``qdevice_death.py``).
 """
 
 from __future__ import annotations
@@ -37,7 +42,7 @@ DEBIAN = {"token": "3000", "token_coefficient": "650"}
 
 
 def edits(rounds: int) -> list[float]:
-    """Seconds from an edit to its being in force on all nodes."""
+    """Returns the seconds from each edit until all nodes run the new version."""
     took = []
     with tempfile.TemporaryDirectory() as directory, followed_ring(Path(directory), len(NODES)) as it:
         for round_ in range(rounds):
@@ -47,7 +52,7 @@ def edits(rounds: int) -> list[float]:
                 raise SystemExit(f"the edit was refused: {done.stderr}")
             it.follows(NODES, round_ + 2)
             took.append(time.monotonic() - begun)
-            time.sleep(1.0)  # each tells what it runs; the next edit is judged by that
+            time.sleep(1.0)  # the next edit is checked against the versions that the nodes publish
     return took
 
 

@@ -1,7 +1,6 @@
-"""Wall time of our commands in a node, against corosync-quorumtool: ``python bench/commands.py [NODE]``.
+"""Compares our commands' wall time with corosync-quorumtool's: ``python bench/commands.py [NODE]``.
 
-The cluster is formed if there is none yet. The time is taken inside the node, so that entering it costs
-neither side anything.
+Forms the cluster if there is none yet. The time is measured inside the node, so it excludes entering it.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ print(json.dumps(took))
 
 
 def main(node: str = "n1") -> None:
-    """Run every command in turns, so that all see the same machine."""
+    """Runs the commands alternately, so that all see the same machine load."""
     lab = Lab()
     try:
         Stage(lab).form_cluster()

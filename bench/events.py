@@ -1,7 +1,9 @@
-"""Notes when QEMU stops and resumes its guest. Runs inside a node, by its own python3.
+"""Reports when QEMU stops and resumes its guest. Runs inside a node, with the node's python3.
 
-python3 events.py SOCKET     connects to the QMP socket whenever there is one; prints {"event", "at"} lines,
-                             ``at`` in seconds of QEMU's own wall clock (the nodes of a lab share one)
+    python3 events.py SOCKET
+
+Connects to the QMP socket whenever it exists, and prints {"event", "at"} lines. ``at`` is QEMU's wall-clock
+time in seconds; the nodes of a lab share that clock.
 """
 
 import json

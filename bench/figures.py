@@ -1,4 +1,4 @@
-"""What the benches have in common: medians and percentiles, and the one JSON object that each prints."""
+"""Helpers for all benchmarks: medians, percentiles, and the JSON output."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def median(values: Sequence[float]) -> float:
 
 
 def p99(values: Sequence[float]) -> float:
-    """The smallest value that 99 of a hundred do not exceed, rounded to a thousandth."""
+    """Returns the 99th percentile (nearest rank), rounded to a thousandth."""
     return round(sorted(values)[math.ceil(len(values) * 0.99) - 1], 3)
 
 
@@ -24,7 +24,7 @@ def spread(values: Sequence[float]) -> dict[str, float]:
 
 
 def ratio(ours: float, baseline: float) -> float | None:
-    """Ours as a multiple of the baseline; nothing when the baseline is nothing."""
+    """Returns ``ours`` as a multiple of the baseline, or None if the baseline is 0."""
     return round(ours / baseline, 3) if baseline else None
 
 

@@ -1,9 +1,8 @@
-"""What a cluster takes to form on real nodes: create, joins to eight, a removal; for ``bench/cluster.py``.
+"""Measures create, joins up to eight nodes, and a removal on real nodes, for ``bench/cluster.py``.
 
-Each is measured in the node itself, from the start of the command to /etc/pve in sync (quorate, with all
-members, the mirror at the cluster's configuration) and the page answering. The baseline of the same run is
-what Corosync alone takes: a second process started beside a first that lists it already, to the membership
-of both.
+Each time is measured inside the node, from the start of the command until /etc/pve is in sync and the page
+answers. In sync means: quorate, all members online, and the local corosync.conf equal to the cluster's. The
+baseline is Corosync alone: the time from starting a second, already configured node until both are members.
 """
 
 from __future__ import annotations
@@ -65,7 +64,7 @@ print(json.dumps([said, time.monotonic() - begun]))
 
 
 def forming() -> dict[str, object]:
-    """The figures, in seconds; a lab of eight nodes comes and goes."""
+    """Returns the figures in seconds. Uses a temporary lab of eight nodes."""
     plan = Plan(NODES)
     with tempfile.TemporaryDirectory(prefix="kvorum-bench-", dir="/var/tmp") as directory:
         lab = Lab(Path(directory))

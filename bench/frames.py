@@ -1,7 +1,8 @@
-"""Notes when echo requests to guests reach a node. Runs inside the node, by its own python3, as root.
+"""Reports when echo requests to guests reach a node. Runs inside the node as root, with its python3.
 
-python3 frames.py INTERFACE     prints {"address", "at"} lines, ``at`` in seconds of CLOCK_MONOTONIC,
-                                which the nodes of a lab share
+    python3 frames.py INTERFACE
+
+Prints {"address", "at"} lines. ``at`` is CLOCK_MONOTONIC in seconds, which the nodes of a lab share.
 """
 
 import json

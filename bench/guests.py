@@ -1,13 +1,14 @@
-"""Guests in daily life on one node: ``python bench/guests.py [--only starts|crowd|copies] [--node n1]``.
+"""Measures everyday guest operations: ``python bench/guests.py [--only starts|crowd|copies] [--node n1]``.
 
-    starts    ``qm start`` until QEMU runs, beside QEMU's bare command line of the same guest
-    crowd     fifty small VMs on the node: how old /cluster/resources gets, and what the daemons use
-    copies    full clone and import of a disk, beside ``qemu-img convert`` of the same image
-              (``--data-mib``, ``--rounds``, ``--formats raw``: an image that the page cache can't swallow);
-              ``synced`` is the same with its target on the disk at the end, as ours always is
+- ``starts``: the time from ``qm start`` until QEMU runs, compared with the guest's bare QEMU command line.
+- ``crowd``: with fifty small VMs on the node, how stale /cluster/resources gets, and the daemons' CPU usage.
+  The guests' rows are watched on this node and, if the cluster has one, on a second node.
+- ``copies``: full clone and import of a disk, compared with ``qemu-img convert`` of the same image.
+  ``synced`` adds a final fsync to the baseline, which ours always does. Use ``--data-mib``, ``--rounds`` and
+  ``--formats raw`` for an image that does not fit in the page cache.
 
-The parts of each run inside the node in turns, so that both sides see the same machine. What the bench makes
-it takes away. Rows of guests are watched at the node itself and, where the lab has another, there too.
+Ours and the baseline alternate inside the node, so that both see the same machine load. The benchmark removes
+everything that it creates.
 """
 
 from __future__ import annotations
@@ -38,13 +39,13 @@ WATCHED_S = 20
 QUIET_S = 30
 AGE_GOAL_S = 2
 CPU_GOAL_PERCENT = 2
-"""Of one core, all daemons of the node together."""
+"""In percent of one core, for all daemons of the node together."""
 DAEMONS = ("pve-cluster", "pvedaemon", "pveproxy")
 COPIES = 3
 DATA_MIB = 1024
 COPY_GOAL = 1.2
 OVERHEAD = "small"
-"""The row of an import of next to nothing: what comes on top of any copy, and has no goal of its own."""
+"""The row for a tiny import. It shows the fixed overhead of a copy and has no goal."""
 COMMAND_S = 600.0
 
 
@@ -56,16 +57,16 @@ class Node:
         self.name = name
 
     def run(self, *argv: str, check: bool = True, input: str | None = None) -> str:
-        """What a command says; raises ``LabError`` with its words when it fails."""
+        """Returns a command's output. Raises ``LabError`` with its error message if it fails."""
         return self._lab.exec(self.name, argv, timeout_s=COMMAND_S, check=check, input=input).stdout
 
     def measure(self, script: str, *words: str) -> Any:
-        """What a script of ``guests_node`` found."""
+        """Runs a script from ``guests_node`` and returns its JSON result."""
         return json.loads(self.run("python3", "-", *words, input=(PARTS / script).read_text()))
 
     @contextmanager
     def following(self, script: str, *words: str) -> Iterator[subprocess.Popen[bytes]]:
-        """A script that goes on until its standard input ends."""
+        """Runs a script from ``guests_node`` during the block. It ends when its standard input closes."""
         argv = ["python3", "-c", (PARTS / script).read_text(), *words]
         pipe = subprocess.PIPE
         process = self._lab.popen(self.name, argv, stdin=pipe, stdout=pipe)
@@ -77,7 +78,7 @@ class Node:
 
 
 def starts(node: Node) -> dict[str, object]:
-    """A guest with a disk, a card and a serial port, started again and again."""
+    """Measures repeated starts of a guest with a disk, a network card and a serial port."""
     vmid = str(FIRST)
     settings = ("--memory", "128", "--cpu", "qemu64", "--serial0", "socket", "--agent", "1")
     parts = ("--virtio0", "local:0.1", "--net0", "virtio,bridge=vmbr0", "--scsihw", "virtio-scsi-pci")
@@ -93,7 +94,7 @@ def starts(node: Node) -> dict[str, object]:
 
 
 def crowd(nodes: Sequence[Node]) -> dict[str, object]:
-    """Fifty guests that wait for a disk to boot from."""
+    """Measures a node with fifty running guests that have no boot disk."""
     node, vmids = nodes[0], [str(FIRST + 1 + number) for number in range(CROWD)]
     with ExitStack() as stack:
         stack.callback(_remove, node, vmids)
@@ -103,7 +104,7 @@ def crowd(nodes: Sequence[Node]) -> dict[str, object]:
         user = ("root@pam", "bench", "--privsep", "0", "--output-format", "json")
         secret = json.loads(node.run("pveum", "user", "token", "add", *user))["value"]
         stack.callback(node.run, "pveum", "user", "token", "remove", "root@pam", "bench")
-        time.sleep(QUIET_S)  # what begins is over: firmware, new files
+        time.sleep(QUIET_S)  # wait for the start-up activity to end: firmware, new files
         probe = node.run("python3", "-c", PROBE, json.dumps(DAEMONS), str(QUIET_S))
         cpu = {unit: round(used["cpu_percent"], 2) for unit, used in json.loads(probe).items()}
         token = f"PVEAPIToken=root@pam!bench={secret}"
@@ -125,7 +126,7 @@ def crowd(nodes: Sequence[Node]) -> dict[str, object]:
 
 
 def _watched(nodes: Sequence[Node], token: str, vmids: list[str]) -> dict[str, dict[str, Any]]:
-    """What each node's page told of the guests while they ran, and while some of them died."""
+    """Returns how current each node's guest rows were while the guests ran and some were killed."""
     with ExitStack() as stack:
         watches = {
             node.name: stack.enter_context(node.following("watch.py", token, ",".join(vmids)))
@@ -155,7 +156,7 @@ def _remove(node: Node, vmids: list[str]) -> None:
 
 
 def copies(node: Node, data_mib: int, rounds: int, formats: str) -> dict[str, object]:
-    """An image, imported and cloned within the node's local storage."""
+    """Measures the import and cloning of an image within the node's local storage."""
     told = node.measure("copies.py", str(FIRST + CROWD + 1), str(data_mib), str(rounds), formats)
     rows: dict[str, dict[str, object]] = {}
     for name, sides in told.items():

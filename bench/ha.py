@@ -41,7 +41,7 @@ from kvorum.lab.quorum_device import add_quorum_device
 DAEMONS = ("pve-ha-lrm", "pve-ha-crm")
 DEADLINE_S = 120
 STEPS = {"lost": "fence_begin", "switched_off": "fence_agent_off", "certain": "fence_ack"}
-"""The events of the manager that end a part of the time."""
+"""The manager's event that ends each phase."""
 MEASURED_S = 900
 _STARTED = """
 import os, pathlib, sys, time
@@ -60,13 +60,13 @@ _LOG = ("journalctl", "-u", "pve-ha-crm", "-o", "json", "--output-fields=MESSAGE
 
 
 def home(stage: Stage, node: str, vmid: int) -> str:
-    """The node where HA has the guest."""
+    """Returns the node to which HA has assigned the guest."""
     status = json.loads(stage.run(node, "cat", "/etc/pve/ha/manager_status"))
     return str(status["service_status"][f"vm:{vmid}"]["node"])
 
 
 def noted(stage: Stage, nodes: list[str], words: str, since: float) -> float | None:
-    """When a manager wrote a sentence with these words, on CLOCK_MONOTONIC."""
+    """Returns when a manager logged a message with these words, on CLOCK_MONOTONIC."""
     for node in nodes:
         for line in stage.run(node, *_LOG).splitlines():
             row = json.loads(line)
@@ -96,7 +96,7 @@ def first_start(stage: Stage, nodes: list[str]) -> Callable[[], float]:
 
 
 def first_answer(echo: EchoWatch, since: float) -> float:
-    """When the guest answered for the first time after this moment, on CLOCK_MONOTONIC."""
+    """Returns when the guest first answered after ``since``, on CLOCK_MONOTONIC."""
     end = time.monotonic() + DEADLINE_S
     while not echo.arrivals or echo.arrivals[-1] < since:
         assert time.monotonic() < end, "the guest does not answer after its start"
@@ -110,7 +110,7 @@ def one_round(stage: Stage, guest: Demonstration) -> dict[str, float]:
     rest = [node for node in stage.nodes if node != lost]
     started = first_start(stage, rest)
     with EchoWatch(stage.lab, guest.address) as echo:
-        time.sleep(1)  # until the watches run
+        time.sleep(1)  # let the watchers start
         began = time.monotonic()
         stage.lab.cut(lost)
         start = started()
@@ -147,11 +147,11 @@ def short_times(stage: Stage) -> None:
     while "normal times" in (told := stage.run(stage.nodes[0], "pvesh", "get", "/cluster/ha/status/current")):
         assert time.monotonic() < end, f"short times are refused: {told}"
         time.sleep(1)
-    time.sleep(Timing().fenced + 1)  # until the last heartbeat with the usual times has no more effect
+    time.sleep(Timing().fenced + 1)  # until the last heartbeat with normal timing has expired
 
 
 def fence_agents(stage: Stage, *, on: bool) -> None:
-    """Give each node a device that switches it off, or take these away."""
+    """Adds a fence device for each node, or removes them."""
     for node in stage.nodes:
         if on:
             told = ("--node", node, "--agent", "fence_lab", "--options", f"plug={node}")

@@ -1,8 +1,10 @@
 """Measures the processor time of one HA decision for 32 nodes, 5,000 resources and 500 rules. Needs no lab.
 
-``quiet`` is a round in which nothing happens, ``death`` the one that gives a dead node's resources to other
-nodes, ``balance`` one that looks for a move to even out the load, ``admission`` what would happen if any
-one node failed, ``parse`` the reading of the files.
+- ``quiet``: a round in which nothing happens.
+- ``death``: the round that assigns a dead node's resources to other nodes.
+- ``balance``: a round that looks for a move to even out the load.
+- ``admission``: computing what would happen if any one node failed.
+- ``parse``: reading the files.
 """
 
 from __future__ import annotations

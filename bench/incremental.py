@@ -1,8 +1,8 @@
-"""Measures backups of a running VM in a repository of restic. Needs QEMU, restic and root, but no lab.
+"""Measures backups of a running VM to a restic repository. Needs QEMU, restic and root, but no lab.
 
 Each round has a new repository. ``first`` saves the whole disk, ``next`` follows 20 writes of 1 MiB at random
-places, and ``restore`` writes a new disk. The baseline is restic alone with the disk's file, in a repository
-with the same key. It reads nothing back.
+offsets, and ``restore`` writes a new disk. The baseline is plain restic on the disk's file, in a repository
+with the same key. The baseline reads nothing back.
 """
 
 from __future__ import annotations

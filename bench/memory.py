@@ -1,6 +1,6 @@
-"""Memory and idle CPU of all our daemons on an idle node: ``python bench/memory.py [NODE]``.
+"""Measures our daemons' memory and CPU usage on an idle node: ``python bench/memory.py [NODE]``.
 
-PSS (proc_pid_smaps_rollup(5)) counts a page that several share once in all. The budgets are the baseline.
+PSS (proc_pid_smaps_rollup(5)) counts a shared page only once in total. The budgets are the baseline.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ print(json.dumps({
 
 
 def main(node: str = "n1") -> None:
-    """Look at the daemons that run, twice, half a minute apart."""
+    """Samples the running daemons twice, half a minute apart."""
     probe = ["python3", "-c", PROBE, json.dumps(list(BUDGETS_MIB)), str(IDLE_S)]
     seen = json.loads(Lab().exec(node, probe, timeout_s=IDLE_S + 60, check=True).stdout)
     memory = {unit: round(figures["pss_mib"], 1) for unit, figures in seen.items()}

@@ -1,16 +1,15 @@
-"""Our live migration against the same one by a bare QMP script: ``python bench/migration.py [ROUNDS]``.
+"""Compares our live migration with a bare QMP script: ``python bench/migration.py [ROUNDS]``.
 
-Both move the test guest back and forth between the same two nodes, with its disk on the directory that both
-see and the same devices, in turns, in the same run; the bare one has no cluster to tell. Both go under TLS in
-one round (``secure``, what users get) and without in the next (``insecure``).
+Both move the test guest back and forth between the same two nodes, alternately in one run. They use the same
+devices and a disk in the shared directory; the bare script has no cluster to update. Rounds alternate between
+TLS (``secure``, the default for users) and no TLS (``insecure``).
 
 Measured in the same way for both:
-
 - ``standstill_ms``: from QEMU's STOP event at the source to its RESUME event at the target
 - ``longest_echo_gap_ms``: the longest time without an answer to a hundred echo requests a second
 - ``frames_ms``: from the last answer before this gap until the first request reaches the target node
 
-``qemu_downtime_ms`` is what QEMU itself reports, for the bare one.
+``qemu_downtime_ms`` is the downtime that QEMU reports for the bare migration.
 """
 
 from __future__ import annotations
@@ -46,7 +45,7 @@ PORT = 60999
 TAP = "bench0"
 MAC = "52:54:00:6b:fe:01"
 CPU = "qemu64,+cx16,+lahf-lm,+popcnt,+pni,+sse4.1,+sse4.2,+ssse3,+aes"
-"""That of our guests without KVM."""
+"""The CPU model that our guests get without KVM."""
 GENERATION = "38569783-d6e5-4c61-be2d-7a34cc8619f1"
 AROUND_S = 1.0
 ROUNDS = 4
@@ -68,7 +67,7 @@ class Figures:
 
 
 class Readers:
-    """Runs a script on several nodes while the block runs, and takes each JSON object that it prints."""
+    """Runs a script on several nodes during the block, and passes each JSON line it prints to ``take``."""
 
     def __init__(self, stage: Stage, script: Path, arguments: Mapping[str, str]) -> None:
         self._readers = {
@@ -104,7 +103,7 @@ class Readers:
 
 
 class Standstill(Readers):
-    """How long the guest stood still at each move, by QEMU's own events at both nodes."""
+    """Measures the guest's pause in each migration, from QEMU's events on both nodes."""
 
     def __init__(self, stage: Stage, sockets: Mapping[str, str]) -> None:
         super().__init__(stage, EVENTS, sockets)
@@ -118,12 +117,12 @@ class Standstill(Readers):
             self._resumed.set()
 
     def begin(self) -> None:
-        """Forget what was before a move."""
+        """Discards the events of earlier migrations."""
         self._told.clear()
         self._resumed.clear()
 
     def end_ms(self) -> float:
-        """From the first STOP to the RESUME that followed it; waits for the latter."""
+        """Waits for RESUME, and returns the milliseconds between the first STOP and the next RESUME."""
         if not self._resumed.wait(10):
             sys.exit("the guest did not resume within 10 s of its move")
         stop = min(at for at, event in self._told if event == "STOP")
@@ -142,7 +141,7 @@ class Frames(Readers):
         self._seen.append((told["at"], node, told["address"]))
 
     def gap(self, echo: EchoWatch, address: str, target: str, since: float) -> dict[str, float]:
-        """The longest gap of the guest's answers since a time, and when requests reached the target in it."""
+        """Returns the longest gap in the answers after ``since``, and the delay of the target's frames."""
         answers = [at for at in list(echo.arrivals) if at >= since]
         begin, end = max(itertools.pairwise(answers), key=lambda pair: pair[1] - pair[0])
         seen = [at for at, node, to in list(self._seen) if at > begin and (node, to) == (target, address)]
@@ -150,7 +149,7 @@ class Frames(Readers):
 
 
 class Bare:
-    """The test guest under QEMU alone, at one of two nodes, on the same bridge as ours."""
+    """The test guest under plain QEMU, on one of two nodes and on the same bridge as our guest."""
 
     def __init__(self, stage: Stage) -> None:
         self._stage = stage
@@ -182,8 +181,7 @@ class Bare:
         )  # fmt: skip
 
     def migrate(self, source: str, target: str, *, tls: bool) -> dict[str, float]:
-        """Move it; milliseconds from the command to its end (the target's QEMU is started first), and
-        QEMU's own total time and downtime."""
+        """Migrates the guest. Returns the total time, with the target's start, and QEMU's downtime in ms."""
         began = time.monotonic()
         keys = f"{SHARED_MOUNT}/{KEYS}"
         secured = ["-object", f"tls-creds-psk,id=in,endpoint=server,dir={keys}",
@@ -199,7 +197,7 @@ class Bare:
         return {"total_ms": wall_ms, "qemu_downtime_ms": told["downtime_ms"]}
 
     def quit(self, node: str) -> None:
-        """End QEMU and take the files away."""
+        """Ends QEMU and removes the files."""
         self._qmp(node, "quit")
         self._stage.run(node, "ip", "link", "delete", TAP)
         shutil.rmtree(self._stage.lab.places.shared / KEYS, ignore_errors=True)
@@ -244,7 +242,7 @@ def main(rounds: str = str(ROUNDS)) -> None:
         for kind in (*measured,) * int(rounds):
             for source, target in ((here, there), (there, here)):
                 bare, ours = measured[kind]["baseline"], measured[kind]["ours"]
-                # As long as before ours. In a VM, memory that was freed just now is quicker to get again.
+                # Wait as long as before our migration: in a VM, recently freed memory is faster to allocate.
                 time.sleep(AROUND_S)
                 of_bare.begin()
                 since = time.monotonic()

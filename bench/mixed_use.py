@@ -1,8 +1,8 @@
-"""Memory of a node's daemons after mixed use by clients: ``python bench/mixed_use.py [--rounds 60]``.
+"""Measures the daemons' memory after mixed client use: ``python bench/mixed_use.py [--rounds 60]``.
 
-Each round lists everything that clients list, uploads an image, imports it as a disk, and moves a running
-guest to another node and back. The baseline is the same daemons right after a restart; the goal holds for
-pvedaemon. The lab has to be up (``make lab``).
+Each round requests the lists that clients use, uploads an image, imports it as a disk, and migrates a running
+guest to another node and back. The baseline is the same daemons right after a restart. The goal applies to
+pvedaemon. Needs a running lab (``make lab``).
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ DAEMONS = ("pvedaemon", "pveproxy", "pve-cluster")
 GUEST, TARGET = 9790, 9791
 IMAGE_MIB = 32
 SETTLED_S = 70
-"""After this time the daemons have given back what they don't need."""
+"""After this time the daemons have released their unused memory."""
 LISTS = (
     "/cluster/resources",
     "/cluster/tasks",
@@ -55,7 +55,7 @@ class Client:
         self._session.headers["CSRFPreventionToken"] = login["CSRFPreventionToken"]
 
     def call(self, verb: str, path: str, **more: object) -> dict[str, str]:
-        """The data of an answer; raises for a refusal."""
+        """Returns the answer's data. Raises for an error status."""
         answer = self._session.request(verb, self._base + path, timeout=120, **more)
         answer.raise_for_status()
         data: dict[str, str] = answer.json()["data"]
@@ -70,7 +70,7 @@ def memory(lab: Lab, node: str) -> dict[str, float]:
 
 
 def one_round(stage: Stage, client: Client, node: str, other: str, image: bytes) -> None:
-    """What clients do in some minutes."""
+    """Simulates a few minutes of client activity."""
     for path in LISTS * 5:
         client.call("GET", path.format(node=node))
     upload = {"content": (None, "iso"), "filename": ("bench.iso", image)}
@@ -85,7 +85,7 @@ def one_round(stage: Stage, client: Client, node: str, other: str, image: bytes)
 
 
 def main() -> int:
-    """Use the node, and show what its daemons take before and after."""
+    """Runs the rounds, and prints the daemons' memory before and after."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=60)
     parser.add_argument("--node", default="n1")
@@ -101,7 +101,7 @@ def main() -> int:
     stage.run(node, "sh", "-c", "until pvesh get /version >/dev/null 2>&1; do sleep 0.2; done")
     time.sleep(SETTLED_S)
     before = memory(lab, node)
-    # Random data with a boot sector's mark, which is what the import takes for a disk.
+    # Random data with a boot signature, so that the import accepts it as a disk.
     image = b"\0" * 510 + b"\x55\xaa" + secrets.token_bytes((IMAGE_MIB << 20) - 512)
     stage.run(node, "qm", "create", str(GUEST), "--memory", "64", "--vga", "none")
     stage.run(node, "qm", "start", str(GUEST))

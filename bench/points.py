@@ -1,8 +1,8 @@
-"""Measures how long a guest is paused for a point in time of its two disks. Needs QEMU, but no lab.
+"""Measures how long a guest is paused for a point-in-time view of its two disks. Needs QEMU, but no lab.
 
-``pause`` is the time between QEMU's STOP and RESUME; ``baseline`` is the same for ``stop`` and ``cont``
-alone, in turns with it. ``take`` is the whole way until the disks can be read, ``end`` the way back. The
-guest writes 1 MiB to each disk before every turn.
+``pause`` is the time between QEMU's STOP and RESUME. ``baseline`` is the same for plain ``stop`` and
+``cont``, measured alternately. ``take`` is the total time until the disks can be read, ``end`` the time to
+release them. The guest writes 1 MiB to each disk before every measurement.
 """
 
 from __future__ import annotations

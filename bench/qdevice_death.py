@@ -1,8 +1,8 @@
-"""How long a cluster of two with a QDevice takes to go on when a node loses power, on a lab of its own.
+"""Measures how fast two nodes with a QDevice recover when one loses power. Uses its own lab.
 
-Seen: the new membership, with the QDevice's vote, at the survivor's Corosync. Written: the survivor's first
-change that is acknowledged. Both from the moment before the power is cut. The QDevice's machine is a plain
-Debian with corosync-qnetd.
+Both times count from just before the power cut. Seen: the survivor's Corosync has the new membership with the
+QDevice's vote. Written: the survivor's first write is acknowledged. The QDevice's machine is a plain Debian
+with corosync-qnetd.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ QNETD = "198.18.10.201"
 _PYTHON = "/usr/lib/kvorum/bin/python"
 _VOTES = "pvecm status | grep -q '^0x.*A,V,NMW.*(local)'"
 _STORE_VOTES = "journalctl -u pve-cluster -o cat | grep 'vote is.* here' | tail -1 | grep -q 'is here'"
-# What is told of the survivor: both clocks are this machine's monotonic one.
+# Runs on the survivor and prints both times. The nodes share this machine's monotonic clock.
 _WATCH = """
 import asyncio, json, time
 from kvorum.corosync import Quorum
@@ -56,7 +56,7 @@ asyncio.run(main())
 
 
 def deaths(rounds: int) -> tuple[list[float], list[float]]:
-    """Seconds from a death to its being seen, and to the survivor's first acknowledged change."""
+    """Returns the seconds from each power cut until it is seen, and until the first acknowledged write."""
     if reason := needs.missing(needs.look()):
         raise SystemExit(reason)
     with tempfile.TemporaryDirectory(dir="/var/tmp") as directory:

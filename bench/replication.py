@@ -40,7 +40,7 @@ async def seconds(work: Callable[[], Awaitable[object]]) -> float:
 
 
 async def measure(root: Path) -> None:
-    """Run a job whole and by difference, and print the times."""
+    """Runs full and incremental replications, and prints the times."""
     world = World(root, await qemu_facts())
     await world.setup()
     job = Replication(world)

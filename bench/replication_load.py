@@ -1,8 +1,8 @@
 """Measures the processor time that our daemons need to replicate many guests often. Needs QEMU, and no lab.
 
-One process is source and target, and calls itself by the API as nodes call each other. Each guest has changed
-a bit before each run. ``percent`` is the share of one processor for 20 guests every 5 s, for both sides
-together. ``servers_percent`` is the same for the processes that send and receive the data.
+One process is both source and target, and calls itself through the API as nodes do. Each guest writes 1 MiB
+before each run. ``percent`` is the share of one processor for 20 guests every 5 s, for both sides together.
+``servers_percent`` is the same for the processes that send and receive the data.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from kvorum.store.memory import MemoryStore
 
 GUESTS, ROUNDS, MIB = 4, 8, 1 << 20
 RUNS_S = 20 / 5
-"""The runs per second whose share is shown."""
+"""The rate, in runs per second, to which the figures are scaled."""
 
 
 def servers_s() -> float:

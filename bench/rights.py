@@ -1,9 +1,9 @@
-"""Checks of rights: ``python bench/rights.py``.
+"""Measures permission checks: ``python bench/rights.py``.
 
-user.cfg has 1,000 entries for 200 users, 20 groups and 100 pools. A user's right on each of 2,000 guests is
-checked, first with an empty cache, then again. The baseline is the same for root@pam, who may do everything.
-``resources_ms`` is the time for /cluster/resources with 2,000 guests, without HTTP: for a user who may see a
-tenth of them, and for root.
+user.cfg has 1,000 entries for 200 users, 20 groups and 100 pools. One user's privilege is checked on each of
+2,000 guests, first with an empty cache, then again. The baseline is the same for root@pam, who may do
+everything. ``resources_ms`` is the time for /cluster/resources with 2,000 guests, without HTTP: for a user
+who may see a tenth of them, and for root.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ async def resources_ms() -> dict[str, float]:
     await populate(store, nodes)
     services.add(ResourceRows, ResourceRows(store))
     authority, took = AccessAuthority(store), dict[str, list[float]]()
-    for _ in range(ROUNDS * 5):  # in turns, so that both see the same machine
+    for _ in range(ROUNDS * 5):  # alternate, so that both see the same machine load
         for user in (FEW_RIGHTS, "root@pam"):
             context = Context(store, services, Identity(user), authority)
             began = time.perf_counter()

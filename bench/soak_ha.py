@@ -1,9 +1,9 @@
-"""Walks many seeds of HA's simulation and prints one JSON object: seeds, failures, what happened.
+"""Runs the HA simulation with many seeds and prints one JSON object: seeds, failures, event counts.
 
     .venv/bin/python bench/soak_ha.py --first 0 --seeds 100000
 
-The clusters have the ``SHAPES`` in turn. Exit status 1 when a seed failed; ``--first SEED --seeds 1`` repeats
-it. With ``--log FILE``, a line for each hundred seeds is added to FILE.
+The seeds cycle through ``SHAPES``. The exit status is 1 if a seed failed; ``--first SEED --seeds 1`` replays
+it. ``--log FILE`` appends a line to FILE for every hundred seeds.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ PART = 100
 
 
 def main() -> int:
-    """Walk the seeds and print the summary."""
+    """Runs the seeds and prints the summary."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--first", type=int, default=0)
     parser.add_argument("--seeds", type=int, default=2000)

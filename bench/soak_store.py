@@ -1,9 +1,9 @@
-"""Walk many seeds of the store's simulation and print one JSON object: seeds, writes, failures, time.
+"""Runs the store's simulation with many seeds and prints one JSON object: seeds, writes, failures, time.
 
     .venv/bin/python bench/soak_store.py --seeds 100000 --first 0
 
-Exit status 1 when a seed failed; each failing seed is named with its sentence and replays with
-``--first SEED --seeds 1``.
+The exit status is 1 if a seed failed. Each failing seed is printed with its error; ``--first SEED --seeds 1``
+replays it.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ FAILURES_SHOWN = 20
 
 
 def walk(seed: int) -> tuple[int, Counter[str], str]:
-    """One seed; returns what happened in it, and the sentence of its failure or nothing."""
+    """Runs one seed. Returns the seed, its event counts, and its error message or an empty string."""
     import store_world
 
     try:
@@ -40,7 +40,7 @@ def walk(seed: int) -> tuple[int, Counter[str], str]:
 
 
 def main() -> int:
-    """Walk the seeds on the given number of processes and print the summary."""
+    """Runs the seeds on the given number of processes and prints the summary."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--seeds", type=int, default=2000)
     parser.add_argument("--first", type=int, default=0)

@@ -1,17 +1,17 @@
-"""The store on three nodes, beside what its disk and Corosync take by themselves: ``python bench/store.py``.
+"""Measures the store on three nodes, compared with the bare disk and Corosync: ``python bench/store.py``.
 
-    --quick        a fifth of the samples, a short look at the idle store
-    --floor-only   the two floors of every node, and nothing of ours
-    --alone        without pvedaemon and pveproxy: pmxcfs was measured with nobody who listens to it
+    --quick        a fifth of the samples, and a shorter idle period
+    --floor-only   only the two floors of every node, without the store
+    --alone        stop pvedaemon and pveproxy, because pmxcfs was measured without listeners
 
-Prints one JSON object. Times are in milliseconds, taken inside the first node, through /etc/pve or
-(``socket_``) by the store's socket. Beside each row stand the floors of the same minute: fdatasync of a page
-on the disk of /var/lib/pve-cluster, and a message of 700 bytes in Corosync's total order until it is back.
-``ratio`` is the row's median against one message and one fdatasync for each change in it. ``of_each`` is what
-one sample cost that node's daemons (``turns``: how often a thread of theirs got a CPU).
+Prints one JSON object. Times are in milliseconds, measured inside the first node through /etc/pve or
+(``socket_``) through the store's socket. Each row includes two floors (lower bounds) from the same minute: an
+fdatasync of one page on the disk of /var/lib/pve-cluster, and the round trip of a totally ordered Corosync
+message of 700 bytes. ``ratio`` divides the row's median by one message plus one fdatasync per change.
+``of_each`` is the cost of one sample for that node's daemons (``turns``: how often a thread was scheduled).
 
-Goals hold where fdatasync takes less than 0.3 ms; a goal missed on a slower disk is ``met: null``. What the
-bench makes in the store it takes away.
+The goals apply if fdatasync takes less than 0.3 ms. A goal missed on a slower disk is ``met: null``. The
+benchmark removes everything that it creates in the store.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from kvorum.lab import Lab, plan
 from kvorum.lab.demo import Stage
 
 Figures: TypeAlias = dict[str, Any]
-"""What a probe says, as JSON has it."""
+"""A probe's JSON result."""
 
 NODES = 3
 SAMPLES, QUICK_SAMPLES = 300, 60
@@ -63,7 +63,7 @@ PMXCFS_MS = {
     "lock_unlock": 2.1,
     "unlink": 0.8,
 }
-"""Three nodes, the same Corosync, medians; measured once for the design, not in this run."""
+"""Medians on three nodes with the same Corosync. They were measured once, not in this run."""
 PMXCFS_MB = 20
 GOALS_MS = PMXCFS_MS | {
     "write_400_kb": 10.0,
@@ -74,7 +74,7 @@ GOALS_MS = PMXCFS_MS | {
     "list_guests_after_a_change": 5.0,
 }
 GOALS_HOLD_BELOW_MS = 0.3
-"""Of the disk's fdatasync."""
+"""The goals apply only if the disk's fdatasync is faster than this."""
 GOALS_PER_SECOND = {"write_16_at_once": 2000, "socket_write_16_at_once": 2000}
 GOAL_PSS_MIB = 45
 GOAL_IN_SYNC_MS = 3000
@@ -90,11 +90,11 @@ CHANGES = {
     "write_16_at_once": 1,
     "socket_write_16_at_once": 1,
 }
-"""How many changes of the store one sample of a row is."""
+"""The number of store changes in one sample of each row."""
 
 
 class Nodes:
-    """The lab's cluster, with our parts in it while the block runs."""
+    """The lab's cluster, with the probe scripts installed during the block."""
 
     def __init__(self, stage: Stage) -> None:
         self._stage = stage
@@ -111,20 +111,20 @@ class Nodes:
             self._stage.run(node, "rm", "-rf", INSIDE)
 
     def probe(self, node: str, *words: str | int) -> Figures:
-        """What the probe in a node tells; raises ``LabError`` with its words when it fails."""
+        """Runs a probe on a node and returns its result. Raises ``LabError`` if it fails."""
         argv = [PYTHON, INSIDE, *map(str, words)]
         told: Figures = json.loads(self._stage.lab.exec(node, argv, timeout_s=PROBE_S, check=True).stdout)
         return told
 
     def probe_all(self, *words: str | int) -> dict[str, Figures]:
-        """The same in all nodes at once."""
+        """Runs a probe on all nodes at once."""
         with ThreadPoolExecutor(len(self.names)) as pool:
             told = pool.map(lambda node: self.probe(node, *words), self.names)
             return dict(zip(self.names, told, strict=True))
 
     @contextmanager
     def nobody_listening(self) -> Iterator[None]:
-        """Without the daemons that hear of every change."""
+        """Stops the daemons that listen for store changes during the block."""
         for node in self.names:
             self._stage.run(node, "systemctl", "stop", *LISTENING)
         try:
@@ -135,7 +135,7 @@ class Nodes:
 
     @contextmanager
     def elsewhere(self, node: str) -> Iterator[str]:
-        """Let a node write and watch for another: the ADDRESS:PORT to ask it at."""
+        """Runs elsewhere.py on a node during the block. Yields its ADDRESS:PORT."""
         address = plan.address(plan.LINKS[0], int(node.lstrip("n")))
         argv = [PYTHON, f"{INSIDE}/elsewhere.py", address]
         with self._stage.lab.popen(node, argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
@@ -150,7 +150,7 @@ class Nodes:
 
 
 def shown(rows: dict[str, Figures]) -> dict[str, Figures]:
-    """The figures of raw rows, each beside its floors and its goal."""
+    """Summarizes the raw rows, each with its floors and its goal."""
     return {name: _figures(name, row) for name, row in rows.items()}
 
 
@@ -181,12 +181,12 @@ def _figures(name: str, row: Figures) -> Figures:
 
 
 def _met(reached: bool, row: Figures) -> bool | None:
-    """Whether a goal was met; ``None`` when it was not and the disk was too slow for it to hold."""
+    """Returns whether a goal was met; ``None`` if it was missed on a disk too slow for the goal."""
     return None if not reached and median(row["fdatasync_ms"]) >= GOALS_HOLD_BELOW_MS else reached
 
 
 def measure(nodes: Nodes, options: argparse.Namespace) -> Figures:
-    """All of it, from the first row to the idle store at the end."""
+    """Runs all measurements and returns their figures."""
     quick = options.quick
     count = QUICK_SAMPLES if quick else SAMPLES
     first, last = nodes.names[0], nodes.names[-1]

@@ -1,8 +1,8 @@
 """``make deb``: builds dist/kvorum_VERSION_amd64.deb for Debian 13, the same bytes for the same commit.
 
-The virtual environment is made at its place in a copy of Debian 13's root, so that interpreter, compiled
-modules and paths are those of the node. The host's CA certificates and name servers are lent to that copy
-alone; of it nothing but /usr/lib/kvorum goes into the package.
+The virtual environment is built at its final path in a copy of Debian 13's root file system, so that the
+interpreter, compiled modules and paths match the node's. That copy gets the host's CA certificates and name
+servers. Only /usr/lib/kvorum goes from it into the package.
 """
 
 from __future__ import annotations
@@ -31,22 +31,22 @@ from kvorum.lab.rootfs import BUILD_PACKAGES, cached_root, in_root
 REPOSITORY = Path(__file__).resolve().parent.parent
 HERE = REPOSITORY / "packaging"
 HOME = Path("usr/lib/kvorum")
-"""Where the virtual environment lies, in the package and in the root it is made in."""
+"""The path of the virtual environment, in the package and in the build root."""
 CA_BUNDLES = ("/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt")
 BARE = ("pct", "pvereport", "pveversion")
 """Programs without subcommands, for which there is nothing to complete."""
 ALWAYS = ("pvecm", "pvesh", "qm", *BARE)
-"""Commands beside those that the generated table names."""
+"""Commands to install in addition to those in the generated table."""
 CFLAGS = (
     "-O2 -g -Wno-error -Wno-incompatible-pointer-types -Wno-implicit-function-declaration -Wno-int-conversion"
 )
-"""For compiled dependencies: rrdtool 0.1.16 has what GCC 14 (Debian 13's) takes for errors, not warnings."""
+"""For compiled dependencies: GCC 14 (Debian 13) treats some warnings in rrdtool 0.1.16 as errors."""
 PIP_SETTINGS = ("index-url", "extra-index-url", "proxy", "trusted-host", "timeout", "retries")
-"""What is taken over from the host's pip; it works in the environment only and is written nowhere."""
+"""The settings taken from the host's pip. They are passed as environment variables and never written."""
 
 
 def main() -> int:
-    """Build the package; print its path, or the sentence that says why not."""
+    """Builds the package, and prints its path or the error."""
     try:
         print(build(REPOSITORY / "dist"))
     except KvorumError as error:
@@ -84,7 +84,7 @@ def build(target: Path, compression: Sequence[str] = ("-Zxz", "-z3")) -> Path:
 
 
 def epoch() -> int:
-    """The time that every file of the package gets: SOURCE_DATE_EPOCH, else the commit's."""
+    """Returns the timestamp for all files of the package: SOURCE_DATE_EPOCH, or else the commit's time."""
     if given := os.environ.get("SOURCE_DATE_EPOCH"):
         return int(given)
     shown = subprocess.run(
@@ -98,7 +98,7 @@ def epoch() -> int:
 
 @contextmanager
 def build_root(scratch: Path) -> Iterator[Path]:
-    """A copy of Debian 13's root with compilers in it; gone at the end."""
+    """Yields a temporary copy of Debian 13's root file system with compilers."""
     root = scratch / "root"
     run(["cp", "--archive", "--reflink=auto", str(cached_root("build", BUILD_PACKAGES)), str(root)])
     for bundle in map(Path, CA_BUNDLES):
@@ -168,12 +168,12 @@ def environment(root: Path) -> None:
 
 
 def cached_base(root: Path) -> bytes:
-    """What identifies the Debian the environment is made for: its installed packages."""
+    """Returns the build root's list of installed packages, which identifies it in the cache key."""
     return (root / "var/lib/dpkg/status").read_bytes()
 
 
 def keep(root: Path, kept: Path) -> None:
-    """Keep builder and dependencies for the next build, so that a change of ours costs seconds."""
+    """Caches the builder and the dependencies, so that a rebuild after a source change takes seconds."""
     with alone(kept.parent, say):
         for old in kept.parent.glob("venv-*"):
             if old != kept:
@@ -187,12 +187,12 @@ def keep(root: Path, kept: Path) -> None:
 
 
 def say(line: str) -> None:
-    """Tell what takes a while."""
+    """Prints a progress message."""
     print(line, file=sys.stderr, flush=True)
 
 
 def pip_settings() -> dict[str, str]:
-    """The host's way to its package index, as variables; the files that say so are not read in the root."""
+    """Returns the host's package index settings as variables, because the build root can't read its files."""
     listed = subprocess.run(
         [sys.executable, "-m", "pip", "config", "list"], capture_output=True, text=True, check=False
     )
@@ -213,7 +213,7 @@ def pip_settings() -> dict[str, str]:
 
 
 def tidy(root: Path) -> None:
-    """Drop what a node never runs, and what tells where the package was built."""
+    """Removes files that a node never uses or that reveal where the package was built."""
     home = root / HOME
     for link in (home / "bin").iterdir():
         if not link.name.startswith("python"):
@@ -228,14 +228,14 @@ def tidy(root: Path) -> None:
         for info in packages.glob("*.dist-info"):
             for name in ("direct_url.json", "REQUESTED", "RECORD"):
                 (info / name).unlink(missing_ok=True)
-    # The build id of what is compiled here is a hash that the random name of pip's folder is in.
+    # The build id of a locally compiled module depends on the random name of pip's build folder.
     strip = ["strip", "--strip-unneeded", "--remove-section=.note.gnu.build-id"]
     modules = sorted(f"/{module.relative_to(root)}" for module in home.rglob("*.so"))
     in_root(root, [*strip, *modules], "The compiled modules can't be stripped")
 
 
 def add_files(content: Path, version: str) -> None:
-    """Units, commands and documentation beside the environment."""
+    """Adds the units, commands and documentation."""
     for source in sorted((HERE / "units").iterdir()):
         put(content / "usr/lib/systemd/system" / source.name, source.read_text())
     put(content / "usr/lib/tmpfiles.d/kvorum.conf", (HERE / "kvorum.tmpfiles").read_text())
@@ -264,13 +264,13 @@ def add_files(content: Path, version: str) -> None:
     put(documents / "copyright", (HERE / "debian/copyright").read_text())
     entry = (HERE / "debian/changelog.in").read_text().replace("@VERSION@", version)
     packed(documents / "changelog.gz", entry)
-    # The manual, with the pages that it leads to.
+    # The manual and the pages that it links to.
     for page in (REPOSITORY / "README.md", REPOSITORY / "CONTRIBUTING.md", *REPOSITORY.glob("docs/**/*.md")):
         put(documents / page.relative_to(REPOSITORY), page.read_text())
 
 
 def add_control(content: Path, version: str) -> None:
-    """The package's description and its maintainer scripts."""
+    """Adds the control files and the maintainer scripts."""
     files = sorted(path for path in content.rglob("*") if path.is_file() and not path.is_symlink())
     configured = [path for path in files if content / "etc" in path.parents]
     size_kib = sum(-(-path.stat().st_size // 1024) for path in files)
@@ -289,26 +289,26 @@ def add_control(content: Path, version: str) -> None:
 
 
 def date(content: Path) -> None:
-    """Give everything the commit's time, also what is older: dependencies are kept between builds."""
+    """Sets all timestamps to the commit's time, including the older ones of cached dependencies."""
     for path in (content, *content.rglob("*")):
         os.utime(path, (epoch(), epoch()), follow_symlinks=False)
 
 
 def put(path: Path, text: str, mode: int = 0o644) -> None:
-    """Write a file of the package, whatever umask there is."""
+    """Writes a file of the package with this mode, regardless of the umask."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(text)
     path.chmod(mode)
 
 
 def packed(path: Path, text: str) -> None:
-    """Write a file of the package as gzip, without a time in it."""
+    """Writes a gzip file of the package, without a timestamp."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(gzip.compress(text.encode(), 9, mtime=0))
 
 
 def run(command: list[str]) -> None:
-    """Run a command of the host; raise ``KvorumError`` with what it said."""
+    """Runs a command on the host. Raises ``KvorumError`` with its stderr if it fails."""
     done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise KvorumError(f"{command[0]} ended with status {done.returncode}: {done.stderr.strip()[-800:]}")

@@ -1,4 +1,4 @@
-"""Builds the web page into a wheel or sdist that is made from a checkout without it, such as a git URL."""
+"""Builds the web page for a wheel or sdist if the checkout lacks it, as in an install from a git URL."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class PageHook(BuildHookInterface):  # type: ignore[type-arg]
         ).is_file()
 
     def dependencies(self) -> list[str]:
-        """What pip installs to build with."""
+        """Returns the additional build dependencies for pip."""
         return [NODE] if self._lacks_page() else []
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:

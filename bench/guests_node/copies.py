@@ -1,11 +1,12 @@
-"""A disk's import and a full clone, and ``qemu-img convert`` of the same image, in turns. Runs inside a node.
+"""Times a disk import and a full clone, alternating with ``qemu-img convert``. Runs inside a node.
 
-python3 copies.py VMID DATA_MIB ROUNDS FORMATS     VMID and VMID+1 are free; FORMATS: qcow2,raw or one of them
+    python3 copies.py VMID DATA_MIB ROUNDS FORMATS
 
-Prints {ROW: {SIDE: […]}} in seconds; the row ``small`` is the same import of 1 MiB, which is all overhead.
+VMID and VMID+1 must be free. FORMATS is ``qcow2,raw`` or one of the two.
 
-``ours`` is our command's time, ``convert`` qemu-img's alone, ``synced`` with the fsync without which a copy
-is gone after a power cut; ours has it. Before each, what others left to be written is on disk.
+Prints {ROW: {SIDE: […]}} in seconds. The row ``small`` imports 1 MiB and so shows the overhead. ``ours`` is
+our command, ``convert`` is qemu-img alone, and ``synced`` adds the fsync that a copy needs to survive a power
+cut; ours includes it. All pending writes are flushed before each measurement.
 """
 
 import json
@@ -22,7 +23,7 @@ SPARE = 1.5
 
 
 def run(*argv: str) -> float:
-    """Seconds that a command took which must do."""
+    """Runs a command that must succeed, and returns its duration in seconds."""
     os.sync()
     begun = time.monotonic()
     done = subprocess.run(argv, capture_output=True, text=True)
@@ -32,7 +33,7 @@ def run(*argv: str) -> float:
 
 
 def convert(source: str, format: str, into: str) -> tuple[float, float]:
-    """Seconds of qemu-img, and with the fsync of what it wrote."""
+    """Returns qemu-img's duration in seconds, without and with an fsync of the copy."""
     target = FOLDER / "copy"
     took = run("qemu-img", "convert", "-f", format, "-O", into, source, str(target))
     begun = time.monotonic()
@@ -45,7 +46,7 @@ def convert(source: str, format: str, into: str) -> tuple[float, float]:
 
 
 def make(data_mib: int, formats: list[str]) -> None:
-    """The image, raw and, if it is asked for, qcow2: data that don't compress, then nothing."""
+    """Creates the image as raw and, if requested, as qcow2: incompressible data followed by a hole."""
     FOLDER.mkdir(parents=True, exist_ok=True)
     with (FOLDER / "disk.raw").open("wb") as file:
         for _ in range(data_mib):

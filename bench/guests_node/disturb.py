@@ -1,7 +1,8 @@
-"""Changes guests behind our daemons' back. Runs inside a node, by its own python3.
+"""Kills guests without going through our daemons. Runs inside a node, with the node's python3.
 
-python3 disturb.py PAUSE_S VMID…     ends each QEMU with SIGKILL, one after the other; prints {VMID: at},
-                                     seconds of the machine's one monotonic clock
+    python3 disturb.py PAUSE_S VMID…
+
+Sends SIGKILL to one QEMU after the other. Prints {VMID: at}, in seconds of the host's monotonic clock.
 """
 
 import json

@@ -1,10 +1,11 @@
-"""A guest's start by us and by QEMU's bare command line, in turns. Runs inside a node, by its own python3.
+"""Times ``qm start``, alternating with the bare QEMU command line. Runs inside a node, with its python3.
 
-python3 starts.py VMID ROUNDS     prints {"ours_running": […], "ours_command": […], "bare_running": […]}, ms
+    python3 starts.py VMID ROUNDS
 
-``running``: from the start of the command until QEMU says that the guest runs, asked over QMP; ``command``:
-until ``qm start`` has ended. The bare command line is ``qm showcmd``'s, with sockets of QEMU's own and its
-own NAT in place of the descriptors that our daemon hands over.
+Prints {"ours_running": […], "ours_command": […], "bare_running": […]} in ms, counted from the start of the
+command. ``running``: until QMP reports that the guest runs. ``command``: until ``qm start`` has ended. The
+bare command line comes from ``qm showcmd``. It uses QEMU's own sockets and NAT instead of the descriptors
+that our daemon passes.
 """
 
 import json
@@ -68,7 +69,7 @@ def bare(vmid: str) -> list[str]:
 
 
 def start_bare(words: list[str]) -> float:
-    """Seconds from QEMU's start to the guest's."""
+    """Returns the seconds from starting QEMU until the guest runs."""
     begun = time.monotonic()
     with subprocess.Popen(words, stdin=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
         qmp = Qmp(f"{BARE}.qmp")
@@ -83,7 +84,7 @@ def start_bare(words: list[str]) -> float:
 
 
 def start_ours(vmid: str) -> tuple[float, float]:
-    """Seconds from the start of ``qm start`` to the guest's, and to the command's end."""
+    """Returns the seconds from starting ``qm start`` until the guest runs, and until the command ends."""
     running: list[float] = []
 
     def watch() -> None:

@@ -1,11 +1,12 @@
-"""How old /cluster/resources gets. Runs inside a node, by its own python3.
+"""Measures how stale /cluster/resources gets. Runs inside a node, with the node's python3.
 
-python3 watch.py TOKEN VMID,…     asks this node's page again and again, until its standard input ends;
-                                  prints a line for each change: {"vmid", "status", "at"}, seconds of the
-                                  machine's one monotonic clock, and at the end {"stood_still_s": {VMID: …},
-                                  "asked": N}: how long each guest's row stood still at most while it ran
+    python3 watch.py TOKEN VMID,…
 
-A running guest's row says how many seconds it is up, so each new report of its node changes it.
+Polls this node's API until standard input closes. Prints {"vmid", "status", "at"} for each status change,
+with ``at`` in seconds of the host's monotonic clock. At the end it prints {"stood_still_s": {VMID: …},
+"asked": N}: the longest time that each running guest's row was unchanged, and the number of requests.
+
+A running guest's row includes its uptime, so each new report from its node changes the row.
 """
 
 import http.client

@@ -1,4 +1,4 @@
-"""Prints the time that 99 % of a guest's writes stay below, in ms, by QEMU's own count: VMID SECONDS."""
+"""Prints a guest's p99 write latency in ms, from QEMU's histogram. Arguments: VMID SECONDS."""
 
 import itertools
 import json

@@ -1,15 +1,15 @@
-"""What the store does for one node, in raw samples. Runs inside a node, by the package's own python.
+"""Takes raw samples of the store on one node. Runs inside the node, with the package's Python.
 
-python store_node ready NODES                 waits until so many nodes may write together
-                  floor COUNT                 the two floors alone
-                  files COUNT ADDRESS:PORT    the rows of single files; the address is elsewhere.py's
-                  guests NODE COUNT           makes 2,000 guests and reads their lists
-                  fresh                       joins anew with an empty database, all guests there
-                  idle SECONDS                bytes written to disk meanwhile, and memory
-                  clean NODE                  takes away whatever the others made in the store
+    python store_node ready NODES                 waits for a quorum with NODES nodes online
+                      floor COUNT                 measures only the two floors
+                      files COUNT ADDRESS:PORT    measures single files; the address is elsewhere.py's
+                      guests NODE COUNT           creates 2,000 guests and reads their lists
+                      fresh                       rejoins with an empty database and fetches all guests
+                      idle SECONDS                measures disk writes and memory while idle
+                      clean NODE                  removes what the other commands created in the store
 
-Each prints one JSON object. Times are in milliseconds. A row holds the floors, which are measured just before
-it with as many samples, and what a sample cost this node's pve-cluster and corosync in CPU time.
+Each command prints one JSON object. Times are in milliseconds. A row includes the floors, measured just
+before it with as many samples, and the CPU time per sample of this node's pve-cluster and corosync.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ from kvorum.store import Delete, StoreClient
 READY_S = 90.0
 AT_ONCE = 100
 SETTLE_S = 3.0
-"""In which the database takes over what was changed just before."""
+"""The time that the database gets to checkpoint the latest changes."""
 
 
 async def ready(nodes: int) -> dict[str, object]:
-    """Wait until so many nodes may write together."""
+    """Waits for a quorum with this many nodes online."""
     seen = ""
     try:
         async with StoreClient(PATHS.store_socket) as store, asyncio.timeout(READY_S):
@@ -48,14 +48,14 @@ async def ready(nodes: int) -> dict[str, object]:
 
 
 def floor(count: int) -> dict[str, object]:
-    """The two floors, and nothing of ours."""
+    """Measures only the two floors."""
     with measuring(count) as rows:
         rows.measure("nothing", lambda _: None)
     return rows.rows["nothing"]
 
 
 def idle(seconds: float) -> dict[str, object]:
-    """What pve-cluster hands to its disk while nobody asks it for anything (proc_pid_io: write_bytes)."""
+    """Measures the bytes that an idle pve-cluster writes to disk (proc_pid_io: write_bytes)."""
     io = Path(f"/proc/{main_pid('pve-cluster')}/io")
 
     def written() -> int:
@@ -63,7 +63,7 @@ def idle(seconds: float) -> dict[str, object]:
 
     time.sleep(SETTLE_S)
     before = written()
-    time.sleep(seconds)  # what is measured is a time in which nothing happens
+    time.sleep(seconds)  # the idle period being measured
     return {"written_bytes": written() - before, "seconds": seconds, "pss_mib": pss_mib()}
 
 
@@ -79,7 +79,7 @@ async def clean(node: str) -> dict[str, object]:
 
 
 def main(*words: str) -> None:
-    """Do one thing and print what came of it."""
+    """Runs one command and prints its result."""
     match words:
         case "ready", nodes:
             told = asyncio.run(ready(int(nodes)))

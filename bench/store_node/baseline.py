@@ -1,6 +1,6 @@
-"""What a write of the store can't be faster than: one fdatasync and one message of Corosync's, by themselves.
+"""Measures the floors (lower bounds) of a store write: one fdatasync and one Corosync message.
 
-Runs inside a node, by the package's own python.
+Runs inside a node, with the package's Python.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ ANSWER_S = 10.0
 
 
 def timed_ms(act: Callable[[int], object], count: int) -> list[float]:
-    """How long each of so many calls took; ``act`` is given its number."""
+    """Calls ``act`` with the numbers below ``count``, and returns each call's duration in ms."""
     took = []
     for number in range(count):
         begin = time.perf_counter()
@@ -32,7 +32,7 @@ def timed_ms(act: Callable[[int], object], count: int) -> list[float]:
 
 
 class Floor:
-    """A page overwritten in a file of full size, and fdatasync: what SQLite's log needs at the least."""
+    """Overwrites one page of a preallocated file and calls fdatasync: the minimum for SQLite's log."""
 
     def __init__(self, directory: Path) -> None:
         self._path = directory / "kvorum-bench.floor"
@@ -47,13 +47,13 @@ class Floor:
         os.fdatasync(self._file)
 
     def close(self) -> None:
-        """Take the file away."""
+        """Removes the file."""
         os.close(self._file)
         self._path.unlink()
 
 
 class Echo:
-    """A message of 700 bytes to a group of Corosync's that only we are in, until it is delivered here."""
+    """Sends 700 bytes to a Corosync group with no other members, and waits for the delivery."""
 
     def __init__(self) -> None:
         self._cpg = Cpg(deliver=self._deliver, group_change=self._changed)
@@ -64,7 +64,7 @@ class Echo:
         self._until(lambda: self._joined)
 
     def message(self, _: int) -> None:
-        """Send one and wait for it."""
+        """Sends one message and waits for its delivery."""
         self._delivered = False
         try:
             self._cpg.send_now(bytes(MESSAGE_BYTES))

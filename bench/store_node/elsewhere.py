@@ -1,11 +1,11 @@
-"""Another node's part: writes and watches when the measuring node asks. Runs inside a node.
+"""Writes and watches on a second node when the measuring node asks. Runs inside that node.
 
-python store_elsewhere.py ADDRESS      prints the port it listens on; ends with its standard input
+    python elsewhere.py ADDRESS      prints its port; ends when its standard input closes
 
-A request is a line of JSON, and so is its answer: ``{"write": PATH, "hex": CONTENT}`` writes through /etc/pve
-and answers when that is closed. ``{"watch": PREFIX, "count": N}`` answers at once, and with a second line
-when it saw so many changes: for each, milliseconds since the time that stands in its content. That time is
-CLOCK_MONOTONIC's, which all nodes of a lab share with their host's kernel.
+Requests and answers are lines of JSON. ``{"write": PATH, "hex": CONTENT}`` writes through /etc/pve and
+answers when the file is closed. ``{"watch": PREFIX, "count": N}`` answers at once, and again after N changes,
+with each change's age in milliseconds. The age counts from the CLOCK_MONOTONIC timestamp in the file's
+content; all nodes of a lab share that clock with their host.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ WATCH_S = 300.0
 
 
 async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Answer one connection until it ends.
+    """Serves one connection until it ends.
 
-    It listens to the store only while it is asked to watch: a listener costs the other rows its turns.
+    Connects to the store only during a watch, because a listener would take CPU time from the other rows.
     """
 
     def answer(value: object) -> None:
@@ -40,7 +40,7 @@ async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> N
                 continue
             async with StoreClient(Paths.system().store_socket) as store:
                 ages = asyncio.create_task(watch(store, asked["watch"], asked["count"]))
-                await asyncio.sleep(0)  # to where it listens
+                await asyncio.sleep(0)  # let the task subscribe
                 answer("watching")
                 answer(await asyncio.wait_for(ages, WATCH_S))
     finally:
@@ -48,7 +48,7 @@ async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> N
 
 
 async def watch(store: StoreClient, prefix: str, count: int) -> list[float]:
-    """Milliseconds from the time in the content to now, of the next ``count`` changes."""
+    """Returns the age in ms of the next ``count`` changes, from the timestamps in their content."""
     ages: list[float] = []
     async for change in store.watch(prefix):
         seen = time.monotonic_ns()

@@ -1,4 +1,4 @@
-"""The rows of single files: through the kernel, after another node, by the socket, and sixteen at once."""
+"""Measures single files: through the kernel, after a remote write, by the socket, and sixteen at once."""
 
 from __future__ import annotations
 
@@ -19,15 +19,18 @@ from rows import PATHS, WRITERS, Rows, measuring
 from kvorum.store import StoreClient
 
 FOLDER = "kvorum-bench"
-"""The directory in the store that all this happens in."""
+"""The benchmark's directory in the store."""
 LOCK = "priv/lock/kvorum-bench"
 SMALL = b"a line of some configuration, 40 bytes.\n" * 15
 LARGE = b"a line of some configuration, 40 bytes.\n" * 10_000
 ANSWER_S = 120.0
 FRESH_S = 1.0
-"""How long the kernel may keep what another node has replaced."""
+"""How long the kernel may cache content that another node has replaced."""
 APART_S = 0.05
-"""Between changes that are watched one by one; under a steady flow watchers are told of many at once."""
+"""The pause between changes that are watched one by one.
+
+Under a steady flow, watchers get them in batches.
+"""
 
 
 def measure(count: int, elsewhere: str) -> dict[str, object]:
@@ -44,7 +47,7 @@ def measure(count: int, elsewhere: str) -> dict[str, object]:
 
 
 def through_the_kernel(rows: Rows, folder: Path) -> None:
-    """What a shell, an editor or a script meets."""
+    """Measures the system calls that a shell, an editor or a script makes."""
     existing, temporary = str(folder / "small-0"), folder / "temporary"
     replaced, locked = folder / "replaced", str(PATHS.etc_pve / LOCK)
     small = [str(folder / f"small-{number}") for number in range(rows.count)]
@@ -53,7 +56,7 @@ def through_the_kernel(rows: Rows, folder: Path) -> None:
         put(temporary, SMALL)
         temporary.rename(replaced)
 
-    def lock(_: int) -> None:  # the calls alone: a Path costs a fortieth of what is measured
+    def lock(_: int) -> None:  # plain os calls: a Path would add 2.5 % to the time
         os.mkdir(locked)  # noqa: PTH102
         os.rmdir(locked)  # noqa: PTH106
 
@@ -74,9 +77,10 @@ def through_the_kernel(rows: Rows, folder: Path) -> None:
 
 
 def after_another_node(rows: Rows, folder: Path, ask: Callable[..., object]) -> None:
-    """Read what another node has written just before, and again where the kernel still had what was there.
+    """Measures reads right after a write on another node, and repeats a read that was stale.
 
-    It is told beside the acknowledgement (docs/design/store.md); nothing else but that may be read.
+    The kernel's cache is invalidated in parallel with the acknowledgement (docs/design/store.md). So a read
+    may return the previous content, but nothing else.
     """
     path = folder / "elsewhere"
     contents = [b"%d\n" % number * 100 for number in range(rows.count)]
@@ -98,7 +102,7 @@ def after_another_node(rows: Rows, folder: Path, ask: Callable[..., object]) -> 
 
 
 async def through_the_socket(rows: Rows, ask: Callable[..., object]) -> None:
-    """What our own daemons do, and how soon another node's daemon is told."""
+    """Measures writes as our daemons make them, and how soon a watcher on another node sees them."""
 
     def stamped() -> bytes:
         return (b"%d\n" % time.monotonic_ns() + SMALL)[: len(SMALL)]
@@ -173,7 +177,7 @@ def get(path: str | Path) -> bytes:
 
 @contextmanager
 def other_node(address: str) -> Iterator[Callable[..., object]]:
-    """Ask the other node (see elsewhere.py); without words, only hear its next answer."""
+    """Yields a function that sends a request to elsewhere.py. Without arguments, it only reads an answer."""
     host, _, port = address.rpartition(":")
     with (
         socket.create_connection((host, int(port)), timeout=ANSWER_S) as connection,

@@ -1,4 +1,4 @@
-"""The rows of two thousand guests: their lists, and a node that fetches them all."""
+"""Measures a store with 2,000 guests: reading their lists, and the sync of a fresh node."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ IDS = range(100_000, 102_000)
 AT_ONCE = 100
 """Guests in one transaction."""
 ASIDE = "kvorum-bench"
-"""Where a node's database is kept until the new one is whole."""
+"""The folder that keeps a node's old database until the new one is complete."""
 SYNC_S = 60.0
 CONFIG = """\
 agent: 1
@@ -42,7 +42,7 @@ vmgenid: 00000000-0000-4000-9000-{vmid:012d}
 
 
 def measure(node: str, count: int) -> dict[str, object]:
-    """Make the guests, then read their lists: as they are, and just after one has changed."""
+    """Creates the guests, then reads their lists, both unchanged and right after a change."""
     made_ms = asyncio.run(make(node))
     vmlist, listing = PATHS.etc_pve / ".vmlist", PATHS.etc_pve / "qemu-server"
 
@@ -64,7 +64,7 @@ def measure(node: str, count: int) -> dict[str, object]:
 
 
 async def make(node: str) -> float:
-    """Milliseconds that writing all guests took, so many at once."""
+    """Writes all guests in batches of ``AT_ONCE``, and returns the milliseconds that it took."""
     async with StoreClient(PATHS.store_socket) as store:
         if taken := sorted({str(vmid) for vmid in IDS} & set(store.guests())):
             sys.exit(f"the bench needs the ids {IDS[0]} to {IDS[-1]}, but guest {taken[0]} is there")
@@ -76,7 +76,7 @@ async def make(node: str) -> float:
 
 
 def fresh() -> dict[str, object]:
-    """Start pve-cluster with its database moved away: milliseconds until it runs, and until it has all."""
+    """Restarts pve-cluster without its database. Returns the ms until it runs and until it is in sync."""
     aside = PATHS.database.parent / ASIDE
     if aside.exists():
         sys.exit(f"'{aside}' is the node's database from before a run that failed: take it away first")
@@ -97,7 +97,7 @@ def fresh() -> dict[str, object]:
 
 
 async def in_sync() -> None:
-    """Wait until the store may write here and has all guests."""
+    """Waits until the local store is writable and has all guests."""
     async with StoreClient(PATHS.store_socket) as store, asyncio.timeout(SYNC_S):
         async for membership in store.watch_membership():
             if membership.quorate and len(store.guests()) >= len(IDS):
@@ -105,7 +105,7 @@ async def in_sync() -> None:
 
 
 def place(node: str, vmid: int) -> str:
-    """Where a guest's configuration lies in the store."""
+    """Returns the path of a guest's configuration in the store."""
     return f"nodes/{node}/qemu-server/{vmid}.conf"
 
 

@@ -1,4 +1,4 @@
-"""How a row is measured: the two floors first, then the thing itself, and what it cost the daemons here."""
+"""Measures a row: first the two floors, then the operation and its cost for the local daemons."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ UNITS = ("pve-cluster", "corosync")
 
 
 class Rows:
-    """Measures one row after the other; ``rows`` has them all, in raw samples."""
+    """Measures one row after the other, and collects the raw samples in ``rows``."""
 
     def __init__(self, floor: Floor, echo: Echo, count: int) -> None:
         self._floor, self._echo, self.count = floor, echo, count
@@ -33,7 +33,7 @@ class Rows:
         count: int = 0,
         before_each: Callable[[int], object] | None = None,
     ) -> None:
-        """A row of ``count`` samples; ``before_each`` is not in the times, and then no cost is told."""
+        """Measures ``count`` samples. ``before_each`` is not timed; with it, the row has no CPU cost."""
         samples = count or self.count
         with self._row(name, samples) as row:
             if before_each is None:
@@ -44,7 +44,7 @@ class Rows:
             del self.rows[name]["of_each"]
 
     async def measure_async(self, name: str, act: Callable[[int], Awaitable[object]]) -> None:
-        """The same for what is awaited."""
+        """Like ``measure``, for a coroutine function."""
         took = []
         with self._row(name, self.count) as row:
             for number in range(self.count):
@@ -54,7 +54,7 @@ class Rows:
             row["ms"] = took
 
     def crowd(self, name: str, run: Callable[[int], list[float]]) -> None:
-        """A row of 16 writers at once; each of them writes ``run``'s argument times."""
+        """Measures 16 concurrent writers. ``run`` gets the number of writes per writer."""
         each = max(1, self.count // 2)
         with self._row(name, each * WRITERS) as row:
             begin = time.perf_counter()
@@ -80,7 +80,7 @@ class Rows:
         self.rows[name] = row
 
     def _used(self) -> dict[str, list[int]]:
-        """Nanoseconds on a CPU, nanoseconds waiting for one, and turns so far (proc_pid_schedstat)."""
+        """Returns each unit's ns on a CPU, ns waiting for one, and time slices (proc_pid_schedstat)."""
         return {unit: _schedstat(pid) for unit, pid in self._pids.items()}
 
 
@@ -103,7 +103,7 @@ def _schedstat(pid: int) -> list[int]:
 
 @contextmanager
 def measuring(count: int) -> Iterator[Rows]:
-    """Rows of so many samples, with the floors on pve-cluster's own disk."""
+    """Yields ``Rows`` with ``count`` samples each. The disk floor is measured on pve-cluster's disk."""
     with ExitStack() as stack:
         floor = Floor(PATHS.database.parent)
         stack.callback(floor.close)
@@ -119,6 +119,6 @@ def main_pid(unit: str) -> int:
 
 
 def pss_mib() -> float:
-    """pve-cluster's memory, of shared pages its part (proc_pid_smaps_rollup)."""
+    """Returns pve-cluster's proportional set size in MiB (proc_pid_smaps_rollup)."""
     rollup = Path(f"/proc/{main_pid('pve-cluster')}/smaps_rollup").read_text()
     return next(int(line.split()[1]) / 1024 for line in rollup.splitlines() if line.startswith("Pss:"))
