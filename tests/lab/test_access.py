@@ -1,4 +1,7 @@
-"""Users, rights, tokens and second factors made on one node count on all at once (TLS, from outside)."""
+"""Tests that users, permissions, tokens and second factors from one node apply on all nodes at once.
+
+The requests come from outside the nodes, over TLS.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ USER, PASSWORD = "joe@pve", "correct horse"
 
 @dataclass
 class Caller:
-    """Somebody outside, with what it sends."""
+    """An external API client with its authentication headers."""
 
     cluster: Cluster
     headers: dict[str, str]
@@ -30,7 +33,7 @@ class Caller:
     def ask(
         self, node: str, verb: str, path: str, body: dict[str, str] | None = None
     ) -> tuple[int, str, object]:
-        """Status, reason and data."""
+        """Sends a request and returns status, reason and data."""
         status, reason, text = ask(self.cluster, node, verb, f"/api2/json{path}", body, **self.headers)
         return status, reason, json.loads(text).get("data") if text.startswith("{") else None
 
@@ -39,7 +42,7 @@ class Caller:
 
 
 def log_in(cluster: Cluster, node: str, **form: str) -> dict[str, str]:
-    """What the login answers; empty when it is refused."""
+    """Returns the login's answer, or an empty dict if it is refused."""
     fields = {"username": USER, "password": PASSWORD, **form}
     status, _, text = ask(cluster, node, "POST", "/api2/json/access/ticket", fields)
     data: dict[str, str] = json.loads(text)["data"] or {} if status == 200 else {}
@@ -53,7 +56,7 @@ def with_ticket(cluster: Cluster, data: dict[str, str]) -> Caller:
 
 @pytest.fixture
 def user(cluster: Cluster) -> Iterator[str]:
-    """A user of realm pve without any right, made on n1."""
+    """Creates a user of realm pve on n1, without any permissions."""
     cluster.say("n1", "pveum", "user", "add", USER, "--password", PASSWORD)
     yield USER
     cluster.lab.recover()
@@ -64,7 +67,7 @@ def user(cluster: Cluster) -> Iterator[str]:
     cluster.run("n1", "pveum", "role", "delete", "Operator")
 
 
-@pytest.mark.timeout(300)  # it may be the one that has to form the cluster
+@pytest.mark.timeout(300)  # this test may have to form the cluster first
 def test_a_user_without_rights_sees_nothing_and_may_do_nothing(
     cluster: Cluster, user: str, guest: Maker
 ) -> None:
@@ -88,7 +91,7 @@ def test_a_user_without_rights_sees_nothing_and_may_do_nothing(
     assert cluster.status("n1", vmid) == "stopped"
 
 
-def test_group_role_acl_and_pool_of_one_node_count_on_the_others_at_once(
+def test_group_role_acl_and_pool_from_one_node_apply_on_the_others_at_once(
     cluster: Cluster, user: str, guest: Maker
 ) -> None:
     mine, other = guest("n3", "--memory", "32"), guest("n3", "--memory", "32")
@@ -112,7 +115,7 @@ def test_group_role_acl_and_pool_of_one_node_count_on_the_others_at_once(
             assert caller.status(node, "GET", f"/nodes/n3/qemu/{mine}/config") == 200
             assert caller.status(node, "GET", f"/nodes/n3/qemu/{other}/config") == 403
             assert caller.status(node, "PUT", f"/nodes/n3/qemu/{mine}/config", {"name": "x"}) == 403
-            assert caller.status(node, "GET", f"/nodes/n3/tasks/{upid}/log") == 200  # its own
+            assert caller.status(node, "GET", f"/nodes/n3/tasks/{upid}/log") == 200  # the user's own task
         cluster.until("n3", f"qm status {mine} | grep -q running")
         line = audited(cluster, "n3", f"/nodes/n3/qemu/{mine}/status/start")
         assert (line["user"], line["status"], line["task"]) == (user, 200, upid)
@@ -128,7 +131,7 @@ def test_group_role_acl_and_pool_of_one_node_count_on_the_others_at_once(
 
 
 def audited(cluster: Cluster, node: str, path: str) -> dict[str, object]:
-    """The last line of a node's audit log about a path."""
+    """Returns the last entry for a path in a node's audit log."""
     lines = cluster.say(node, "tail", "-n", "200", "/var/log/pve/audit.log").splitlines()
     found: list[dict[str, object]] = [line for line in map(json.loads, lines) if line["path"] == path]
     assert found, f"nothing about {path} is in the audit log of {node}"
@@ -144,13 +147,13 @@ def test_a_token_has_its_own_rights_and_no_more_than_its_user(
     made = json.loads(say("n1", "pveum", "user", "token", "add", user, "ci", "--output-format", "json"))
     token = Caller(cluster, {"Authorization": f"PVEAPIToken={made['full-tokenid']}={made['value']}"})
     start = f"/nodes/n1/qemu/{vmid}/status/start"
-    for node in NODES:  # the user may, the token has no rights yet
+    for node in NODES:  # the user is allowed, but the token has no rights yet
         assert token.status(node, "GET", "/version") == 200
         assert token.status(node, "POST", start) == 403
     say("n1", "pveum", "acl", "modify", f"/vms/{vmid}", "--tokens", f"{user}!ci", "--roles", "PVEVMAdmin")
     status, reason, upid = token.ask("n3", "POST", start)
     assert status == 200 and f":{user}!ci:" in str(upid), reason
-    # Its role has VM.Allocate, its user has not.
+    # The token's role has VM.Allocate, but its user does not.
     cluster.until("n1", f"qm status {vmid} | grep -q running")
     assert token.status("n3", "DELETE", f"/nodes/n1/qemu/{vmid}") == 403
     wrong = Caller(cluster, {"Authorization": f"PVEAPIToken={user}!ci=00000000-0000-0000-0000-000000000000"})
@@ -197,7 +200,7 @@ def test_a_second_factor_set_on_one_node_is_asked_for_on_the_others(cluster: Clu
     assert with_ticket(cluster, asked).status("n3", "GET", "/version") == 401, "a challenge is not a login"
     wrong = log_in(cluster, "n3", **{"tfa-challenge": asked["ticket"], "password": "totp:000000"})
     assert wrong == {}
-    code = totp.at(began + 30)  # good from now on for a minute: one before or after the present is taken
+    code = totp.at(began + 30)  # valid for the next minute: adjacent time steps are accepted
     done = log_in(cluster, "n3", **{"tfa-challenge": asked["ticket"], "password": f"totp:{code}"})
     assert with_ticket(cluster, done).status("n1", "GET", "/version") == 200
     again = log_in(cluster, "n1", **{"tfa-challenge": asked["ticket"], "password": f"totp:{code}"})

@@ -1,4 +1,4 @@
-"""Two nodes and a third vote: who comes up alone waits for the other, until an admin says that it is lost."""
+"""Tests ``pvecm adopt``: with two nodes and a third vote, a node that starts alone waits for an admin."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class Log:
 
 
 def with_a_third_vote(votes: int, expected: int, *_: object) -> Ballot:
-    """A node's ballot as it were with a QDevice that is with whoever asks."""
+    """Returns a node's ballot as if a QDevice always voted for that node."""
     return Ballot(votes, 3, 1, True) if votes else Ballot(0, expected)
 
 
@@ -58,10 +58,10 @@ async def until(host: ReplicaDriver, writable: bool, members: set[int]) -> None:
         forget()
 
 
-async def test_a_node_that_comes_up_alone_goes_on_when_the_other_is_given_up(
+async def test_a_node_that_starts_alone_becomes_writable_after_adopt(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """The third vote is played, since there is no QDevice here."""
+    """The third vote is simulated, because this ring has no QDevice."""
     monkeypatch.setattr("kvorum.store.group.corosync.Ballot", with_a_third_vote)
     monkeypatch.setattr("kvorum.store.group.qdevice_settling.settle_seconds", lambda *_: 0.2)
     with corosync_ring(2) as ring:
@@ -78,7 +78,7 @@ async def test_a_node_that_comes_up_alone_goes_on_when_the_other_is_given_up(
             async with store(2) as two:
                 await until(one, True, {1, 2})
                 await until(two, True, {1, 2})
-            await until(one, True, {1})  # directly from the view of both, with the third vote
+            await until(one, True, {1})  # n1 stays writable: it has the third vote
             async with StoreClient(tmp_path / "n1" / "run" / "store.sock") as client:
                 await client.write("only-n1-knows", b"1")
 
@@ -98,7 +98,7 @@ async def test_a_node_that_comes_up_alone_goes_on_when_the_other_is_given_up(
             with pytest.raises(Conflict, match="nothing to adopt"):
                 await adoption.waiting_for(context, NoParameters())
 
-            async with store(1) as one:  # it was not lost: both end in one state
+            async with store(1) as one:  # n1 was not lost after all: both must end in the same state
                 await until(one, True, {1, 2})
                 await until(two, True, {1, 2})
                 await client.write("together", b"1")

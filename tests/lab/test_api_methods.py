@@ -1,4 +1,4 @@
-"""Every GET of the API answers on real nodes, asked by a client that people have (proxmoxer)."""
+"""Tests the API on real nodes with a common client, proxmoxer, including its GET methods one by one."""
 
 from __future__ import annotations
 
@@ -18,16 +18,16 @@ GETS = [m for m in methods() if m.verb == "GET" and not isinstance(m.permission,
 QUERY = {"timeframe": "hour", "schedule": "*/15", "hostname": "198.18.10.2", "path": "storage.cfg"}
 """Values for parameters that must be given."""
 STREAMS = ("/events", "websocket")
-"""What answers as a stream has tests of its own."""
+"""Streams have their own tests."""
 ON_PURPOSE = frozenset({"/kvorum/cluster/adopt"})
-"""Refuses with a sentence where nothing is wrong."""
+"""These return an error by design when the cluster is healthy."""
 RUNNING = ("/agent/", "/screenshot")
-"""What a guest that is off can't be asked: test_guest_agent.py and test_consoles.py ask one that runs."""
+"""These need a running guest; test_guest_agent.py and test_consoles.py cover them."""
 
 
 @pytest.fixture
 def connect(cluster: Cluster, clients_in_the_lab: None) -> Callable[[str], ProxmoxAPI]:
-    """proxmoxer, logged in to a node."""
+    """Returns a function that logs proxmoxer in to a node."""
 
     def log_in(node: str) -> ProxmoxAPI:
         host = address(cluster.lab, node, 0)
@@ -37,12 +37,12 @@ def connect(cluster: Cluster, clients_in_the_lab: None) -> Callable[[str], Proxm
 
 
 def fill(method: Method, values: dict[str, str]) -> str | None:
-    """The method's path with what is there; ``None`` where there is nothing of the kind to ask about."""
+    """Fills in the method's path parameters. Returns ``None`` if ``values`` lacks one."""
     missing = [name for name in re.findall(r"\{(\w+)\}", method.path) if name not in values]
     return None if missing else re.sub(r"\{(\w+)\}", lambda match: values[match[1]], method.path)
 
 
-def test_every_get_answers_and_none_with_an_error(
+def test_no_get_method_returns_a_server_error(
     cluster: Cluster, guest: Maker, connect: Callable[[str], ProxmoxAPI]
 ) -> None:
     vmid = guest("n2", "--scsi0", "local:1")
@@ -79,7 +79,7 @@ def test_every_get_answers_and_none_with_an_error(
     assert asked > 90, "the walk has lost its way"
 
 
-def test_a_nodes_services_journal_and_clock_are_told_and_changed(
+def test_a_nodes_services_journal_and_time_zone_can_be_read_and_managed(
     cluster: Cluster, connect: Callable[[str], ProxmoxAPI]
 ) -> None:
     node = connect("n1").nodes("n2")
@@ -115,7 +115,7 @@ def test_a_failed_login_is_in_the_journal_as_fail2ban_filters_expect(
     cluster.until("n2", f"journalctl -p warning -t pvedaemon -n 50 --no-pager | grep -qE '{failed}'")
 
 
-def test_a_change_of_the_network_waits_and_is_taken_back(
+def test_a_network_change_stays_pending_and_can_be_reverted(
     cluster: Cluster, connect: Callable[[str], ProxmoxAPI]
 ) -> None:
     node = connect("n3").nodes("n1")
@@ -150,7 +150,7 @@ def test_metrics_are_scraped_and_history_begins(
     assert answer.content.startswith(b"\x89PNG") and answer.content.endswith(b"IEND\xaeB`\x82")
 
 
-def test_guests_of_two_nodes_are_acted_on_by_one_call_to_a_third(
+def test_one_bulk_action_on_a_third_node_handles_guests_of_two_nodes(
     cluster: Cluster, guest: Maker, connect: Callable[[str], ProxmoxAPI]
 ) -> None:
     here, there = guest("n1", "--memory", "32"), guest("n2", "--memory", "32")

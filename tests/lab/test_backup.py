@@ -1,4 +1,4 @@
-"""A real guest is backed up while it writes, destroyed, and restored: it goes on from its own numbers."""
+"""Tests that a real guest, backed up while it writes and then destroyed, is restored with its data."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ DUMP = "/var/lib/vz/dump"
 
 
 def numbers(cluster: Cluster, vmid: int, disk: int, offset: int, place: Path) -> ring.Sequence:
-    """What the guest has written to one of its disks, which are on the shared storage."""
+    """Returns the counter values that the guest wrote to one of its disks on the shared storage."""
     image = cluster.lab.places.shared / f"images/{vmid}/vm-{vmid}-disk-{disk}.qcow2"
     raw = place / f"{vmid}-{disk}.raw"
     subprocess.run(["qemu-img", "convert", "-O", "raw", str(image), str(raw)], check=True)
@@ -35,7 +35,9 @@ def numbers(cluster: Cluster, vmid: int, disk: int, offset: int, place: Path) ->
 
 
 @pytest.mark.parametrize("mode", ["snapshot", "stop"])
-def test_a_guest_comes_back_as_it_was(cluster: Cluster, guest: Maker, tmp_path: Path, mode: str) -> None:
+def test_a_restored_guest_has_its_data_from_the_time_of_the_backup(
+    cluster: Cluster, guest: Maker, tmp_path: Path, mode: str
+) -> None:
     vmid = guest("n1", *GUEST_OS, "--virtio1", f"{SHARED}:0.0625,format=qcow2", "--name", "saved")
     number = str(vmid)
     boot(cluster, vmid)
@@ -78,7 +80,7 @@ def test_a_backup_passes_its_restore_test(cluster: Cluster, guest: Maker) -> Non
     cluster.say("n1", "rm", "-f", found[1], f"{found[1]}.verified")
 
 
-def test_a_guest_runs_on_while_it_is_restored(cluster: Cluster, guest: Maker, tmp_path: Path) -> None:
+def test_a_guest_runs_during_its_live_restore(cluster: Cluster, guest: Maker, tmp_path: Path) -> None:
     vmid = guest("n1", *GUEST_OS, "--virtio1", f"{SHARED}:0.0625,format=qcow2")
     boot(cluster, vmid)
     saved = wait_count(cluster, "n1", vmid)

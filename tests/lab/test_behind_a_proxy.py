@@ -1,4 +1,4 @@
-"""Behind somebody else's reverse proxy all works: another host name and port, TLS ended and begun anew."""
+"""Tests the API and the page behind a reverse proxy with its own host name, port and TLS termination."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ DEADLINE_S = 20
 
 
 class ReverseProxy:
-    """What nginx or HAProxy does, in a thread: TLS of its own, every request sent on to one node."""
+    """A reverse proxy like nginx or HAProxy, in a thread. It terminates TLS and forwards to one node."""
 
     def __init__(self, cluster: Cluster, node: str, directory: Path, *, keep_host: bool) -> None:
         self._lab, self._keep_host = cluster.lab, keep_host

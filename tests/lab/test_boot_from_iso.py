@@ -1,5 +1,6 @@
-"""A first guest is installed from an ISO image that was uploaded: its firmware boots from it, the image stays
-the node's, and another can be put in while it runs.
+"""Tests booting a guest from an uploaded ISO image, and changing the image while the guest runs.
+
+The images must keep their owner and mode.
 """
 
 from __future__ import annotations
@@ -32,16 +33,16 @@ _SAYS = bytes.fromhex(
     "ebe9"  # jmp character
     "fb f4 ebe3"  # rest: sti; hlt; jmp again
 )
-"""Says its text on the first serial port with each tick of the timer."""
+"""Machine code that prints the text behind it on the first serial port at each timer tick."""
 
 
 def system(number: int) -> bytes:
-    """Code for a BIOS that says "count NUMBER" for ever, wherever it lies."""
+    """Returns position-independent BIOS boot code that prints "count NUMBER" forever."""
     return _SAYS + b"count %d\r\n\0" % number
 
 
 def bootable(number: int) -> bytes:
-    """An ISO image without emulation (El Torito) with ``system``."""
+    """Returns an ISO image (El Torito, no emulation) that boots ``system``."""
     disc, written = pycdlib.PyCdlib(), io.BytesIO()
     disc.new()
     code = system(number).ljust(2048, b"\0")
@@ -72,7 +73,9 @@ def upload(cluster: Cluster, name: str, content: bytes) -> None:
     assert '"OK"' in cluster.say("n1", "sh", "-c", task)
 
 
-def test_a_guest_boots_from_an_uploaded_image_which_stays_the_nodes(cluster: Cluster, guest: Maker) -> None:
+def test_a_guest_boots_from_an_uploaded_iso_that_keeps_its_owner_and_mode(
+    cluster: Cluster, guest: Maker
+) -> None:
     for number in (17, 18):
         upload(cluster, f"boot{number}.iso", bootable(number))
     images = [f"/var/lib/vz/template/iso/boot{number}.iso" for number in (17, 18)]

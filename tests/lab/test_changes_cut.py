@@ -1,8 +1,8 @@
-"""A power cut or a partition at any step of a change of the cluster, on either side, leaves it wholly in or
-wholly out, and a second try works.
+"""Tests that a cluster change is fully applied or reverted after a power cut or a partition at any step.
 
-Which steps comes from a seed that is printed: KVORUM_WALK_SEED replays one, or walks another. Three in CI,
-every one with KVORUM_SOAK=1 (which faults last to the command's end is drawn anew then).
+The fault hits either of the two nodes involved, and a retry must work. A printed seed chooses the steps;
+KVORUM_WALK_SEED sets it. CI runs three cases. KVORUM_SOAK=1 runs all, and a random seed then decides which
+faults last until the command ends.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 SOAK = bool(os.environ.get("KVORUM_SOAK"))
 SEED = int(os.environ.get("KVORUM_WALK_SEED") or (random.randrange(1 << 32) if SOAK else 3))
 ONLY = os.environ.get("KVORUM_WALK_ONLY", "")
-"""A part of the cases' names: only those are walked."""
+"""Only cases whose name contains this text are run."""
 SAMPLED = 3
 
 

@@ -1,4 +1,4 @@
-"""Real guests cloned while they run, from templates, to other nodes; each clone goes on by itself."""
+"""Tests clones of real guests: while running, from templates and to other nodes. Each clone must boot."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _NEW = itertools.count(8400)
 
 @pytest.fixture
 def clone(cluster: Cluster) -> Iterator[Callable[..., int]]:
-    """Clones a guest of n1; the clones are gone after the test."""
+    """Returns a function that clones a guest of n1. The clones are removed after the test."""
     made: list[int] = []
 
     def clone(vmid: int, *options: str) -> int:
@@ -41,12 +41,12 @@ def settings(cluster: Cluster, node: str, vmid: int) -> dict[str, str]:
 
 
 def started(cluster: Cluster, node: str, vmid: int) -> int:
-    """Start a guest; the first number that it says."""
+    """Starts a guest and returns the first counter value that it prints."""
     cluster.say(node, "qm", "start", str(vmid))
     return wait_count(cluster, node, vmid)
 
 
-def test_a_running_guest_is_copied_and_goes_on_and_a_stopped_copy_leaves_nothing(
+def test_a_running_guest_is_cloned_and_a_cancelled_clone_leaves_nothing(
     cluster: Cluster, guest: Maker, clone: Callable[..., int]
 ) -> None:
     vmid = guest("n1", *GUEST_OS, "--smbios1", "uuid=11111111-1111-1111-1111-111111111111")
@@ -79,10 +79,10 @@ def test_a_running_guest_is_copied_and_goes_on_and_a_stopped_copy_leaves_nothing
     assert wait_count(cluster, "n1", vmid) > before
 
 
-def test_clones_rest_on_a_template_on_all_nodes_and_hold_it(
+def test_linked_clones_run_on_any_node_and_block_their_templates_removal(
     cluster: Cluster, guest: Maker, clone: Callable[..., int]
 ) -> None:
-    """The disk holds a boot sector alone: three clones start, and each shows by it that it has the disk."""
+    """The disk holds only a boot sector. Its output proves that each of the three clones has the disk."""
     vmid = guest("n1", "--serial0", "socket")
     number = str(vmid)
     (cluster.lab.places.shared / "sector.raw").write_bytes(

@@ -1,6 +1,4 @@
-"""A real Debian system becomes what its guest's configuration says, by cloud-init, and is logged into by
-the key and by passwords; its agent freezes, trims and runs.
-"""
+"""Tests cloud-init with a real Debian guest: settings, login by key and password, and the guest agent."""
 
 from __future__ import annotations
 
@@ -29,10 +27,10 @@ pytestmark = [
 ]
 ADDRESS = "198.19.77.7"
 _FREED = 0.8
-"""How much of a deleted file's room must come back at least; its blocks' tables stay."""
+"""The minimum share of a deleted file's space that must be freed. The block tables remain."""
 
 
-def test_a_debian_system_is_what_its_configuration_says(cluster: Cluster, guest: Maker) -> None:
+def test_cloud_init_applies_the_configuration_to_a_debian_guest(cluster: Cluster, guest: Maker) -> None:
     image, place = build(), cluster.lab.places.shared
     for file in (image.disk, image.kernel, image.initrd):
         shutil.copyfile(file, place / file.name)
@@ -82,7 +80,7 @@ def test_a_debian_system_is_what_its_configuration_says(cluster: Cluster, guest:
 
 
 def _open_network(cluster: Cluster) -> None:
-    """Node and lab talk to the guest from addresses of its network: it has no way to any other."""
+    """Gives the node and the lab addresses in the guest's network, because the guest has no other route."""
     for place, device, address in (
         ("n1", "vmbr0", "198.19.255.1"),
         ("switch", f"sw{plan.GUEST_NETWORK}", "198.19.255.254"),
@@ -93,7 +91,7 @@ def _open_network(cluster: Cluster) -> None:
 
 
 def _trimmed(cluster: Cluster, vmid: int, ssh: tuple[str, ...]) -> None:
-    """What a deleted file took on the storage comes back once the guest's file systems are trimmed."""
+    """Checks that fstrim in the guest frees a deleted file's space on the storage."""
     before = _taken(cluster, vmid)
     cluster.say("n1", *ssh, "dd if=/dev/urandom of=big bs=1M count=64 status=none && sync")
     full = _taken(cluster, vmid)
@@ -104,13 +102,13 @@ def _trimmed(cluster: Cluster, vmid: int, ssh: tuple[str, ...]) -> None:
 
 
 def _taken(cluster: Cluster, vmid: int) -> int:
-    """What the guest's disk takes on the storage, in bytes."""
+    """Returns the bytes that the guest's disk occupies on the storage."""
     disk = f"/mnt/shared/images/{vmid}/vm-{vmid}-disk-0.qcow2"
     return int(cluster.say("n1", "stat", "--format", "%b", disk)) * 512
 
 
 def _logged_in(cluster: Cluster, password: str) -> bool:
-    """Whether admin may come in with this password, from the lab's own network."""
+    """Returns whether admin can log in with this password, by SSH from the lab's network."""
     plain = cluster.lab.socket()
     plain.settimeout(20)
     plain.connect((ADDRESS, 22))

@@ -1,4 +1,4 @@
-"""A cluster is created and joined by the commands a reader types, on real nodes."""
+"""Tests a cluster of real nodes that was created and joined with the manual's commands."""
 
 from __future__ import annotations
 

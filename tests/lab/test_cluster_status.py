@@ -1,4 +1,4 @@
-"""``pvecm status`` beside Corosync's own tool, and votes that follow the configuration, on real corosync."""
+"""Tests on real Corosync that ``pvecm status`` matches corosync-quorumtool and that vote changes apply."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def ours(ring: object, number: int) -> str:
 
 
 def theirs(ring: object, number: int) -> str:
-    """Corosync's own tool; it exits with 2 (quorate) or 1, and prints all the same."""
+    """Returns corosync-quorumtool's output. Its exit status (2 if quorate, otherwise 1) is ignored."""
     return ring.run(number, "sh", "-c", "corosync-quorumtool -siH || true")
 
 
@@ -54,7 +54,7 @@ def undated(text: str) -> str:
     return re.sub(r"(?m)^Date:  .*$", "Date:", text)
 
 
-def test_status_is_to_the_letter_what_corosync_prints(ring: object) -> None:
+def test_status_matches_corosync_quorumtool_exactly(ring: object) -> None:
     assert undated(ours(ring, 2)) == undated(theirs(ring, 2))
     ring.kill(3)
     ring.wait_members(2, [1, 2])

@@ -1,4 +1,4 @@
-"""``pvecm config``: what a file of /etc/pve was is looked at and brought back, on real nodes."""
+"""Tests ``pvecm config`` on real nodes: viewing and restoring earlier versions of a file in /etc/pve."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _NAME = "history-of-this-test.cfg"
 _PATH = f"/etc/pve/{_NAME}"
 
 
-def test_a_files_history_is_told_compared_and_brought_back(cluster: Cluster) -> None:
+def test_a_files_history_is_listed_compared_and_restored(cluster: Cluster) -> None:
     """The change is made on one node with a shell, and undone on another by the command."""
     cluster.say("n1", "sh", "-c", f"echo first > {_PATH}")
     cluster.say("n1", "sh", "-c", f"echo second > {_PATH}")

@@ -1,4 +1,4 @@
-"""Consoles of real guests through another node: display and serial port, shared, ended with a reason."""
+"""Tests display and serial consoles of real guests through another node: sharing, and closing reasons."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ Socket = aiohttp.ClientWebSocketResponse
 
 
 class Browser:
-    """Somebody logged in at one node's API."""
+    """A client that is logged in to one node's API."""
 
     def __init__(self, cluster: Cluster, node: str) -> None:
         self._lab = cluster.lab
@@ -78,7 +78,7 @@ class Browser:
 
 
 async def framebuffer(console: Socket, password: str) -> tuple[int, int]:
-    """Log in as noVNC does; width and height."""
+    """Logs in as noVNC does, and returns the width and height."""
 
     async def more() -> bytes | None:
         message = await console.receive()
@@ -99,7 +99,7 @@ async def framebuffer(console: Socket, password: str) -> tuple[int, int]:
 
 
 async def closing(console: Socket) -> str:
-    """Read to the end; the reason that was given for it."""
+    """Reads until the websocket closes, and returns the reason."""
     async with asyncio.timeout(60):
         while (message := await console.receive()).type is aiohttp.WSMsgType.BINARY:
             pass
@@ -162,7 +162,7 @@ async def _display(cluster: Cluster, vmid: int) -> None:
     assert reasons == {f"VM {vmid} is off (stopped by request)"}
 
 
-def test_a_serial_port_is_shared_and_a_migration_says_where_the_guest_went(
+def test_a_serial_console_is_shared_and_names_the_new_node_after_a_migration(
     cluster: Cluster, guest: Maker
 ) -> None:
     vmid = guest("n1", *GUEST_OS)

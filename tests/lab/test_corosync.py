@@ -1,4 +1,4 @@
-"""The bindings against three real corosync processes."""
+"""Tests the Corosync bindings against three real corosync processes."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def ring() -> Iterator[object]:
 
 
 class Log:
-    """What a group member saw, and a way to wait for it."""
+    """Records a group member's messages and events, and lets a test wait for them."""
 
     def __init__(self) -> None:
         self.messages: list[tuple[int, bytes]] = []
@@ -130,7 +130,7 @@ async def test_large_messages_arrive_whole_and_larger_ones_are_refused(ring: obj
 
 
 async def test_a_flood_is_held_back_and_nothing_is_lost(ring: object) -> None:
-    """While a peer is frozen the token stands still, so the queue fills up whatever the machine's speed."""
+    """While a peer is frozen the token stops, so the queue fills up regardless of the machine's speed."""
     here, there = Log(), Log()
     ring.set_token(20_000)
     with here.open(ring, 1) as sender, there.open(ring, 3) as receiver:
@@ -150,7 +150,7 @@ async def test_a_flood_is_held_back_and_nothing_is_lost(ring: object) -> None:
         assert [int.from_bytes(m[:4], "big") for _, m in there.messages] == list(range(sent + 1))
 
 
-async def test_the_death_of_a_node_is_a_change_with_its_reason(ring: object) -> None:
+async def test_a_dead_node_is_reported_as_a_group_change_with_its_reason(ring: object) -> None:
     here, there = Log(), Log()
     with here.open(ring, 1) as stays, there.open(ring, 3) as dies:
         await stays.join("kv-death")
@@ -167,7 +167,7 @@ async def test_the_death_of_a_node_is_a_change_with_its_reason(ring: object) -> 
 
 
 @pytest.mark.parametrize("end", ["kill", "stop"])
-async def test_corosyncs_end_is_told_once_by_every_handle(ring: object, end: str) -> None:
+async def test_every_handle_reports_corosyncs_exit_once(ring: object, end: str) -> None:
     logs: list[list[CorosyncGone]] = []
     told = asyncio.Event()
 
@@ -231,7 +231,7 @@ async def test_quorum_follows_nodes_that_go_and_come(ring: object) -> None:
     votes.close()
 
 
-def test_votequorum_tells_each_nodes_votes_and_changes(ring: object) -> None:
+def test_votequorum_reports_each_nodes_votes_and_changes(ring: object) -> None:
     seen: list[dict[int, int]] = []
     with ring.inside(1):
         votes = Votequorum(quorum_change=lambda _yes, nodes: seen.append(dict(nodes)))
@@ -242,7 +242,7 @@ def test_votequorum_tells_each_nodes_votes_and_changes(ring: object) -> None:
         assert [votes.info(n).votes for n in (1, 2, 3)] == [1, 1, 1]
 
 
-def test_the_map_is_read_set_listed_and_followed(ring: object) -> None:
+def test_cmap_keys_are_read_set_listed_and_tracked(ring: object) -> None:
     changes: list[tuple[str, object, object]] = []
     with ring.inside(1):
         cmap, stats = Cmap(), Cmap(Map.STATISTICS)
@@ -295,7 +295,7 @@ def test_a_reload_brings_new_votes_and_a_killed_node_leaves(ring: object) -> Non
         ring.nodes[3].process.wait(timeout=10)
 
 
-async def test_joining_waits_until_a_frozen_peer_is_thrown_out(ring: object) -> None:
+async def test_messages_arrive_after_a_frozen_peer_is_dropped(ring: object) -> None:
     """A membership change is under way while node 3 is frozen: sends wait for it and arrive afterwards."""
     here, there = Log(), Log()
     with here.open(ring, 1) as sender, there.open(ring, 2) as receiver:

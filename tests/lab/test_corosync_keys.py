@@ -1,7 +1,7 @@
-"""The table of settings that wait for Corosync's start, compared with the Corosync that is installed.
+"""Checks our table of settings that need a Corosync restart against the installed Corosync.
 
-The keys are those of corosync.conf(5) and votequorum(5). One reload changes all keys of a group at once. What
-Corosync took up is what a restart does not change any more.
+The keys come from corosync.conf(5) and votequorum(5). One reload changes all keys of a group at once. A
+setting counts as applied by the reload if a later restart changes nothing more.
 """
 
 from __future__ import annotations
@@ -34,13 +34,13 @@ SAID = {
     "totem.transport": "udpu",
     "totem.version": "3",
 }
-"""Corosync says in its log that it ignores these."""
+"""Corosync logs that a reload ignores these."""
 UNSAID = {
     "quorum.allow_downscale": "1",
     "quorum.last_man_standing": "1",
     "quorum.wait_for_all": "1",
 }
-"""These it ignores without a word: votequorum's flags are others only after a restart."""
+"""A reload ignores these silently: votequorum's flags change only after a restart."""
 TAKEN = {
     "totem.block_unlisted_ips": "no",
     "totem.cancel_token_hold_on_retransmit": "yes",
@@ -67,7 +67,7 @@ TAKEN = {
     "totem.token_warning": "50",
     "totem.window_size": "60",
 }
-"""These are in force after the reload, as ``runtime.config`` tells."""
+"""A reload applies these, as ``runtime.config`` shows."""
 
 
 def with_settings(text: str, settings: Mapping[str, str]) -> str:
@@ -108,7 +108,7 @@ def restart(ring: Ring) -> None:
         ring.wait_members(number, list(ring.nodes))
 
 
-def test_what_corosync_says_that_it_ignores_is_in_the_table() -> None:
+def test_settings_that_a_reload_logs_as_ignored_are_in_the_table() -> None:
     with corosync_ring(1) as ring:
         old = Configuration.read(ring.config())
         put(ring, SAID)
@@ -117,12 +117,12 @@ def test_what_corosync_says_that_it_ignores_is_in_the_table() -> None:
             re.findall(r"Modified entry '([\w.]+)' in corosync.conf cannot be changed", ring.output(1))
         )
         assert said == SAID.keys() <= AT_START.keys()
-        unread = {"totem.version"}  # such a file is refused before
+        unread = {"totem.version"}  # we reject a file with another version earlier
         told = ignored(old, Configuration.read(put(ring, {k: v for k, v in SAID.items() if k not in unread})))
         assert {line.split(" ")[0] for line in told} == SAID.keys() - unread
 
 
-def test_what_corosync_ignores_without_a_word_is_in_the_table() -> None:
+def test_settings_that_a_reload_silently_ignores_are_in_the_table() -> None:
     with corosync_ring(1) as ring:
         before = in_force(ring)
         put(ring, UNSAID)
@@ -132,7 +132,7 @@ def test_what_corosync_ignores_without_a_word_is_in_the_table() -> None:
         assert in_force(ring) != before and UNSAID.keys() <= AT_START.keys()
 
 
-def test_what_corosync_takes_up_is_not_in_the_table() -> None:
+def test_settings_that_a_reload_applies_are_not_in_the_table() -> None:
     with corosync_ring(1) as ring:
         before = in_force(ring)
         old = Configuration.read(ring.config())
@@ -147,7 +147,7 @@ def test_what_corosync_takes_up_is_not_in_the_table() -> None:
 
 
 @pytest.mark.parametrize(("key", "value"), [("knet_transport", "sctp"), ("mcastport", "5500")])
-def test_a_links_transport_and_port_stay_as_they_are(key: str, value: str) -> None:
+def test_a_reload_does_not_change_a_links_transport_or_port(key: str, value: str) -> None:
     with corosync_ring(2) as ring:
         ring.config_version += 1
         text = ring.config().replace("linknumber: 0\n", f"linknumber: 0\n    {key}: {value}\n")
@@ -159,6 +159,6 @@ def test_a_links_transport_and_port_stay_as_they_are(key: str, value: str) -> No
             assert key == "knet_transport" and error.name == "CS_ERR_INVALID_PARAM"
         ring.stop(2)
         ring.start(2)
-        ring.wait_members(2, [2])  # it meets nobody with the new one
+        ring.wait_members(2, [2])  # with the new setting, node 2 finds no peer
         ring.wait_members(1, [1])
         assert key in LINK_AT_START

@@ -1,4 +1,4 @@
-"""pvedaemon is killed while it creates a cluster: the node is as before, or the cluster is there."""
+"""Tests that cluster creation is fully applied or fully undone if pvedaemon is killed during it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from kvorum.lab.plan import Plan
 SOAK = bool(os.environ.get("KVORUM_SOAK"))
 SEED = int(os.environ.get("KVORUM_KILL_SEED", random.SystemRandom().randrange(1 << 32)))
 LONG_S = 3.0
-"""A creation takes about as long."""
+"""Roughly the duration of ``pvecm create``."""
 
 
 @pytest.mark.timeout(4 * 3600 if SOAK else 300)

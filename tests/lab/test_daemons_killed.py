@@ -1,4 +1,4 @@
-"""Our daemons die at any moment, or are replaced: running guests do not notice and are taken up again."""
+"""Tests that running guests survive when our daemons are killed or upgraded, and are managed again."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 DAEMONS = ("pve-cluster", "pvedaemon", "pveproxy")
 
 
-# QEMU's process is there: from now on the daemon dies after the given time.
+# Starts a guest, and kills pvedaemon the given time after QEMU's process appears.
 _KILL_AT_START = """
 import os, subprocess, sys, time
 uid, daemon = 0x70000000 + int(sys.argv[1]), "systemctl kill -s KILL --kill-whom=main pvedaemon"
@@ -37,7 +37,7 @@ subprocess.run(["timeout", "30", "sh", "-c", f"until {again}; do sleep .05; done
 
 
 def kill(cluster: Cluster, node: str, *units: str) -> None:
-    """-9, at once; systemd starts them again by itself."""
+    """Sends SIGKILL to the units. systemd restarts them."""
     cluster.say(node, "systemctl", "reset-failed", *units)  # else systemd waits longer each time
     for unit in units:
         cluster.say(node, "systemctl", "kill", "--signal=KILL", "--kill-whom=main", unit)
@@ -48,12 +48,12 @@ def main_pid(cluster: Cluster, node: str, unit: str) -> str:
 
 
 def qemus(cluster: Cluster, node: str, vmid: int) -> list[str]:
-    """The guest's processes, whether anybody knows them or not."""
+    """Returns the guest's processes, including those that the daemon does not know."""
     return cluster.run(node, "pgrep", "--uid", str(0x70000000 + vmid)).stdout.split()
 
 
 @pytest.mark.parametrize("units", [*((unit,) for unit in DAEMONS), DAEMONS], ids="+".join)
-def test_a_killed_daemon_leaves_the_guest_alone_and_takes_it_up_again(
+def test_a_guest_survives_a_killed_daemon_and_is_managed_again(
     cluster: Cluster, guest: Maker, units: tuple[str, ...]
 ) -> None:
     vmid = guest("n2", "--scsi0", "local:0.01,format=qcow2", "--net0", "virtio,bridge=vmbr0")
@@ -74,8 +74,8 @@ def test_a_killed_daemon_leaves_the_guest_alone_and_takes_it_up_again(
 
 
 @pytest.mark.timeout(240)
-def test_a_store_that_stands_still_alone_is_restarted_and_the_others_go_on(cluster: Cluster) -> None:
-    """All members wait for it, since its Corosync lives; systemd's watchdog (20 s, here 4) ends that."""
+def test_a_hung_store_is_restarted_and_the_other_nodes_continue(cluster: Cluster) -> None:
+    """All members wait for the store while its Corosync lives, until systemd's watchdog (20 s, here 4)."""
     drop_in = "/run/systemd/system/pve-cluster.service.d/watchdog.conf"
     cluster.say("n3", "mkdir", "-p", drop_in.rpartition("/")[0])
     cluster.say("n3", "tee", drop_in, input="[Service]\nWatchdogSec=4\n")
@@ -98,7 +98,7 @@ def test_a_store_that_stands_still_alone_is_restarted_and_the_others_go_on(clust
 
 
 @pytest.mark.timeout(240)
-def test_a_start_that_is_interrupted_ends_whole_or_not_at_all(cluster: Cluster, guest: Maker) -> None:
+def test_an_interrupted_start_completes_or_leaves_no_process(cluster: Cluster, guest: Maker) -> None:
     """The daemon is killed a little later into the start each time."""
     vmid = guest("n2", "--scsi0", "local:0.01,format=qcow2", "--net0", "virtio,bridge=vmbr0")
     for delay_ms in (0, 15, 35, 60):
@@ -120,13 +120,13 @@ def test_a_start_that_is_interrupted_ends_whole_or_not_at_all(cluster: Cluster, 
 
 
 @pytest.mark.timeout(240)
-def test_the_package_installed_again_leaves_guests_running(cluster: Cluster, guest: Maker) -> None:
+def test_reinstalling_the_package_leaves_guests_running(cluster: Cluster, guest: Maker) -> None:
     vmid = guest("n3", "--scsi0", "local:0.01,format=qcow2", "--net0", "virtio,bridge=vmbr0")
     cluster.say("n3", "qm", "start", str(vmid))
     pid = cluster.pid("n3", vmid)
     deb = cluster.package("n3")
     before = {unit: main_pid(cluster, "n3", unit) for unit in DAEMONS}
-    unsynced = "--force-unsafe-io"  # thousands of fsyncs of the lab's disk are not what is tested
+    unsynced = "--force-unsafe-io"  # skip thousands of fsyncs that this test does not need
     cluster.say("n3", "dpkg", unsynced, "--install", deb, timeout_s=180)
     for unit in DAEMONS:
         assert main_pid(cluster, "n3", unit) not in (before[unit], "0"), f"{unit} still runs the old code"

@@ -1,4 +1,4 @@
-"""Daemons are restarted in an orderly way: tasks and streams outlive pveproxy, and no client holds one up."""
+"""Tests orderly restarts: tasks and their logs survive pveproxy, and no client can delay a stop."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from lab_cluster import Cluster, Maker
 
 SOON_S = 4.0
-"""For a stop with clients that hang; it was 10 s."""
+"""The time limit for stopping a daemon whose clients hang."""
 
 
 def headers(cluster: Cluster) -> dict[str, str]:
@@ -28,7 +28,7 @@ def headers(cluster: Cluster) -> dict[str, str]:
 
 
 def hang_on(cluster: Cluster, node: str, path: str, sent: dict[str, str], read: int) -> ssl.SSLSocket:
-    """Ask, read a little of the answer, and then no more."""
+    """Sends a request, reads the first bytes of the answer, and then stops reading."""
     context = ssl.create_default_context()
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     plain = cluster.lab.socket()
@@ -46,7 +46,7 @@ def hang_on(cluster: Cluster, node: str, path: str, sent: dict[str, str], read: 
 def test_a_client_that_hangs_does_not_hold_up_a_restart(cluster: Cluster, guest: Maker, unit: str) -> None:
     vmid, sent = guest("n1", "--memory", "32"), headers(cluster)
     cluster.say("n1", "qm", "start", str(vmid))
-    path = f"/api2/json/nodes/n1/qemu/{vmid}/status/shutdown"  # waits a minute: there is no system in it
+    path = f"/api2/json/nodes/n1/qemu/{vmid}/status/shutdown"  # waits a minute: the guest has no OS
     status, _, body = ask(cluster, "n1", "POST", path, {"timeout": "60"}, **sent)
     assert status == 200
     upid = json.loads(body)["data"]
@@ -83,7 +83,7 @@ def test_a_client_that_hangs_does_not_hold_up_a_restart(cluster: Cluster, guest:
 
 
 def test_a_running_task_and_its_log_survive_pveproxy(cluster: Cluster, guest: Maker) -> None:
-    """The log goes on where it was, by Last-Event-ID; the task does not notice."""
+    """The task is unaffected, and its log can be followed to the end after the restart."""
     vmid, sent = guest("n2", "--memory", "32"), headers(cluster)
     cluster.say("n2", "qm", "start", str(vmid))
     path = f"/api2/json/nodes/n2/qemu/{vmid}/status/shutdown"

@@ -1,4 +1,4 @@
-"""A node that lost its power or stands still is named within 3 s (595), and every other node goes on."""
+"""Tests that requests to a powered-off or frozen node fail with 595 within 3 s, and other nodes work."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ Answer = tuple[int, str, str]
 
 @pytest.fixture
 def cookie(cluster: Cluster) -> str:
-    """What a page that is logged in sends."""
+    """Returns the cookie of a logged-in browser."""
     ticket = json.loads(log_in(cluster, "n1", cluster.lab.password)[2])["data"]["ticket"]
     return f"PVEAuthCookie={urllib.parse.quote(ticket, safe='')}"
 
 
 @pytest.fixture
 def slow(cluster: Cluster) -> Iterator[str]:
-    """A path of n3 that takes long to answer while its pvedaemon stands still and its pveproxy lives."""
+    """Yields a path on n3 that hangs while its pvedaemon is stopped and its pveproxy runs."""
     yield "/api2/json/nodes/n3/syslog"
     cluster.lab.recover()
     cluster.run("n3", "systemctl", "kill", "-s", "CONT", "--kill-whom=main", "pvedaemon")
@@ -37,13 +37,13 @@ def slow(cluster: Cluster) -> Iterator[str]:
 
 
 def timed(cluster: Cluster, path: str, cookie: str, node: str = "n1") -> tuple[Answer, float]:
-    """One request, and when its answer came."""
+    """Sends one request, and returns the answer and its arrival time."""
     answer = ask(cluster, node, "GET", path, Cookie=cookie)
     return answer, time.monotonic()
 
 
 def soon(cluster: Cluster, killed: Callable[[], float]) -> None:
-    """The slowest answer after a death comes soon; a busy host may be late for once, not three times."""
+    """Checks that ``killed`` reports a time below ``SOON_S``. Allows three tries for a busy host."""
     slowest_s = [killed()]
     while slowest_s[-1] >= SOON_S:
         assert len(slowest_s) < 3, slowest_s
@@ -60,10 +60,10 @@ def test_a_request_for_a_dead_node_is_595_with_its_name_within_three_seconds(
     path = "/api2/json/nodes/n3/status"
 
     def killed() -> float:
-        assert ask(cluster, "n1", "GET", path, Cookie=cookie)[0] == 200  # a connection is kept from now on
+        assert ask(cluster, "n1", "GET", path, Cookie=cookie)[0] == 200  # opens a pooled connection
         getattr(cluster.lab, fault)("n3")
         slowest_s = 0.0
-        for _ in range(3):  # on the connection from before, and on new ones
+        for _ in range(3):  # on the pooled connection, then on new ones
             began = time.monotonic()
             (status, reason, _), came = timed(cluster, path, cookie)
             assert (status, "node 'n3'" in reason) == (595, True), (status, reason)
@@ -84,10 +84,10 @@ def test_a_request_that_began_before_is_595_within_three_seconds_of_the_death(
             asked: list[Future[tuple[Answer, float]]] = [
                 pool.submit(timed, cluster, slow, cookie, node) for node in ("n1", "n1", "n2")
             ]
-            time.sleep(4)  # a slow node is waited for: it answers knocks meanwhile
+            time.sleep(4)  # a slow node is waited for while it answers liveness probes
             assert not any(one.done() for one in asked), [one.result() for one in asked if one.done()]
             getattr(cluster.lab, fault)("n3")
-            died = time.monotonic()  # at the latest: how long the lab takes for it is not the product's
+            died = time.monotonic()  # taken afterwards: the lab's own delay must not count
             for one in asked:
                 (status, reason, _), came = one.result(30)
                 assert (status, "node 'n3'" in reason) == (595, True), (status, reason)
@@ -98,10 +98,10 @@ def test_a_request_that_began_before_is_595_within_three_seconds_of_the_death(
 
 
 @pytest.mark.parametrize("fault", ["cut", "freeze"])
-def test_the_page_of_every_other_node_goes_on(
+def test_the_page_keeps_working_on_the_other_nodes(
     cluster: Cluster, cookie: str, fault: str, record: Callable[[str], None] = print
 ) -> None:
-    """What a page asks again and again is answered at each moment of the node's death."""
+    """The requests that the page polls are answered throughout the node's failure."""
     getattr(cluster.lab, fault)("n3")
     died, slowest = time.monotonic(), 0.0
     offline: set[str] = set()
@@ -126,8 +126,8 @@ def test_the_page_of_every_other_node_goes_on(
     assert slowest < SOON_S
 
 
-def test_the_first_change_goes_to_a_node_that_is_back(cluster: Cluster) -> None:
-    """Which knows nothing of the connections from before, and of its end nobody was told."""
+def test_the_first_write_request_reaches_a_rebooted_node(cluster: Cluster) -> None:
+    """The rebooted node has lost the old connections, and its peers were never notified of that."""
     change = ("pvesh", "create", "/nodes/n3/services/pveproxy/reload")
     cluster.say("n1", *change)
     cluster.lab.cut("n3")
@@ -136,8 +136,8 @@ def test_the_first_change_goes_to_a_node_that_is_back(cluster: Cluster) -> None:
     cluster.say("n1", *change)
 
 
-def test_a_gone_nodes_tasks_stay_in_the_lists(cluster: Cluster, cookie: str) -> None:
-    """In the cluster's, and in its own, which any node then tells from memory."""
+def test_a_dead_nodes_tasks_stay_in_the_lists(cluster: Cluster, cookie: str) -> None:
+    """They stay in the cluster's list and in the node's list, which other nodes then serve from memory."""
     cluster.say("n3", "pvesh", "create", "/nodes/n3/services/pveproxy/reload")
     listed = cluster.get("n3", "/nodes/n3/tasks")
     assert isinstance(listed, list)

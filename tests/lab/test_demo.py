@@ -1,4 +1,4 @@
-"""The main job end to end, by the command that `make lab` names at its end."""
+"""Tests the main use case end to end with ``kvorum lab demo``, the command that ``make lab`` suggests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Files as people save them, on real nodes: what is wrong is named, all else works, and no byte is lost."""
+"""Tests hand-edited files on real nodes: errors are reported, the rest works, and no byte is lost."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 @contextmanager
 def written(cluster: Cluster, files: Mapping[str, bytes]) -> Iterator[None]:
-    """Files of n1 with another content for a while."""
+    """Replaces files on n1 during the block."""
     for path, data in files.items():
         cluster.say("n1", "mkdir", "-p", str(Path(path).parent))
         cluster.run("n1", "cp", path, f"/root/{Path(path).name}.before")
@@ -52,7 +52,7 @@ def test_a_bad_section_of_storage_cfg_disables_only_itself_and_is_named_at_once(
         assert cluster.run("n1", "pvesm", "status").stderr == ""
 
 
-def test_a_directory_that_is_not_to_be_made_is_not_made(cluster: Cluster) -> None:
+def test_mkdir_no_and_is_mountpoint_prevent_creating_the_directory(cluster: Cluster) -> None:
     old = content(cluster, "/etc/pve/storage.cfg").rstrip(b"\n")
     usb = b"\n\ndir: usb\n\tpath /mnt/usb\n\tcontent iso\n\tcontent-dirs iso=isos\n\t%s\n"
     for options, why in ((b"mkdir no", "does not exist"), (b"is_mountpoint Yes", "is not mounted")):
@@ -62,7 +62,7 @@ def test_a_directory_that_is_not_to_be_made_is_not_made(cluster: Cluster) -> Non
             assert cluster.run("n1", "test", "-e", "/mnt/usb").returncode != 0
 
 
-def test_a_byte_order_mark_and_blanks_take_no_rights_and_no_options(cluster: Cluster) -> None:
+def test_a_byte_order_mark_and_trailing_blanks_lose_no_permissions_or_options(cluster: Cluster) -> None:
     users = (
         b"\xef\xbb\xbfuser:eva@pve:1:0::::::\nuser:root@pam:1:0::::::\n\nacl:1:/:eva@pve:Administrator:  \n"
     )
@@ -75,7 +75,7 @@ def test_a_byte_order_mark_and_blanks_take_no_rights_and_no_options(cluster: Clu
         cluster.until("n1", "pveum user permissions eva@pve | grep -q Sys.Modify")
 
 
-def test_hosts_that_come_back_as_they_were_shown_keep_their_bytes(cluster: Cluster) -> None:
+def test_saving_the_hosts_file_unchanged_keeps_its_bytes(cluster: Cluster) -> None:
     old = b"127.0.0.1 localhost\r\n192.0.2.7\tdrucker # B\xfcro"
     with written(cluster, {"/etc/hosts": old}):
         shown = cluster.get("n1", "/nodes/n1/hosts")
@@ -84,7 +84,7 @@ def test_hosts_that_come_back_as_they_were_shown_keep_their_bytes(cluster: Clust
         assert content(cluster, "/etc/hosts") == old
 
 
-def test_a_change_of_the_network_keeps_second_addresses_and_foreign_bytes(cluster: Cluster) -> None:
+def test_a_network_change_keeps_second_addresses_and_non_utf8_bytes(cluster: Cluster) -> None:
     old = (
         b"# B\xfcro\niface eno1 inet manual\n\nauto vmbr7\niface vmbr7 inet static\n\taddress 192.0.2.10/24\n"
         b"\taddress 192.0.2.11/24\n\tgateway 192.0.2.1\n\tbridge-ports eno1\n"

@@ -1,4 +1,4 @@
-"""prometheus-pve-exporter, as people run it, finds all it looks for on a real cluster."""
+"""Tests that the unmodified prometheus-pve-exporter finds all its data on a real cluster."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pve_exporter.collector import CollectorsOptions, collect_pve
 EVERYTHING = CollectorsOptions(*(True for _ in CollectorsOptions._fields))
 NODES = {"node/n1", "node/n2", "node/n3"}
 TOLD_S = 40.0
-"""What nodes tell of themselves and of their guests comes with their first records."""
+"""The time to wait for the nodes to publish their first statistics."""
 _SAY = """
 import socket
 said = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
@@ -21,12 +21,12 @@ said.sendto(b"x" * 1000, ("ff02::1", 9, 0, socket.if_nametoindex("vmbr0")))
 
 
 def ids(text: str, metric: str) -> set[str]:
-    """The objects that a metric was told of."""
+    """Returns the ids of the objects that have this metric."""
     return set(re.findall(rf'^{metric}{{.*?\bid="([^"]+)"', text, re.MULTILINE))
 
 
 def lacking(text: str, machine: str, storages: set[str]) -> dict[str, set[str]]:
-    """The metrics that do not tell of all they should, and what they lack."""
+    """Returns the ids that are missing from each metric."""
     wanted = {
         "pve_up": NODES | storages | {machine},
         "pve_node_info": NODES,

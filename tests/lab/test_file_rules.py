@@ -1,4 +1,4 @@
-"""What /etc/pve allows whom, under real programs: without quorum, at its limits, and the ways admins work."""
+"""Tests the rules of /etc/pve with real programs: quorum, limits, permissions and typical admin tasks."""
 
 from __future__ import annotations
 
@@ -98,7 +98,7 @@ async def test_every_changing_call_answers_erofs_without_quorum_and_works_with_i
     await face.sh("echo x > f; stat -c %a f nodes priv", check=True)
 
 
-async def test_what_was_written_before_the_loss_is_refused_at_close_and_lost_loudly(face: Face) -> None:
+async def test_data_written_before_quorum_is_lost_fails_at_fsync_and_close(face: Face) -> None:
     await face.sh("echo old > f", check=True)
     script = (
         "import os, sys\nf = os.open('f', os.O_WRONLY)\nos.write(f, b'new')\nprint('holding', flush=True)\n"
@@ -134,7 +134,7 @@ async def test_a_file_holds_a_mebibyte_and_not_a_byte_more(face: Face) -> None:
     assert file is not None and len(file.data) == tree.MAX_FILE_BYTES, "what was there is whole"
 
 
-async def test_a_full_store_takes_nothing_new_and_lets_what_is_there_shrink(
+async def test_a_full_store_refuses_growth_but_lets_files_shrink(
     face: Face, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await face.client.write("f", bytes(1000))
@@ -150,7 +150,7 @@ async def test_a_full_store_takes_nothing_new_and_lets_what_is_there_shrink(
     await face.sh("echo less > f; echo x > now-there-is-room", check=True)
 
 
-async def test_a_full_store_takes_no_further_entry(face: Face, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_full_store_refuses_new_entries(face: Face, monkeypatch: pytest.MonkeyPatch) -> None:
     await face.client.write("f", b"x")
     for module in ("tree", "fuse.refusals", "fuse.filesystem"):
         monkeypatch.setattr(f"kvorum.store.{module}.MAX_ENTRIES", face.host.tree.entries)
@@ -159,7 +159,7 @@ async def test_a_full_store_takes_no_further_entry(face: Face, monkeypatch: pyte
     await face.sh("echo y > f; mv f g; rm g; mkdir d", check=True)
 
 
-# One id in the whole cluster
+# Guest ids are unique in the cluster
 
 
 @pytest.mark.parametrize(
@@ -188,8 +188,8 @@ async def test_a_guests_id_exists_once_in_the_cluster(face: Face, script: str, g
     assert len([path for path in face.host.tree.guests().values() if "/100.conf" in path]) == 1
 
 
-async def test_two_editors_that_make_the_same_guest_end_with_one(face: Face) -> None:
-    """Both have created the file before either has committed it: the second is refused when it writes."""
+async def test_only_one_of_two_editors_creates_the_same_guest(face: Face) -> None:
+    """Both create the file before either commits it. The second is refused when it writes."""
     await face.sh("mkdir -p nodes/n2/qemu-server", check=True)
     done = await face.sh(
         "exec 3>qemu-server/100.conf 4>nodes/n2/qemu-server/100.conf; echo 1 >&3; echo 2 >&4; echo $?"
@@ -198,7 +198,7 @@ async def test_two_editors_that_make_the_same_guest_end_with_one(face: Face) -> 
     assert face.host.tree.guests() == {"100": "nodes/n1/qemu-server/100.conf"}
 
 
-# The ways admins work
+# Typical admin tasks
 
 
 async def test_guests_are_moved_out_and_in_again_by_plain_mv(face: Face, tmp_path: Path) -> None:
@@ -215,7 +215,9 @@ async def test_guests_are_moved_out_and_in_again_by_plain_mv(face: Face, tmp_pat
     assert not list(home.iterdir())
 
 
-async def test_a_used_id_is_not_moved_in_and_stays_where_it_was(face: Face, tmp_path: Path) -> None:
+async def test_moving_in_a_guest_with_a_used_id_fails_and_keeps_the_source(
+    face: Face, tmp_path: Path
+) -> None:
     (tmp_path / "100.conf").write_text("name: other\n")
     await face.sh("mkdir -p nodes/n2/qemu-server; echo name: a > nodes/n2/qemu-server/100.conf", check=True)
     done = await face.sh(f"mv {tmp_path}/100.conf qemu-server/")
@@ -223,7 +225,7 @@ async def test_a_used_id_is_not_moved_in_and_stays_where_it_was(face: Face, tmp_
     assert (tmp_path / "100.conf").read_text() == "name: other\n"
 
 
-async def test_files_move_between_directories_with_their_time(face: Face) -> None:
+async def test_a_moved_file_keeps_its_modification_time(face: Face) -> None:
     await face.sh("mkdir a b; echo x > a/f; touch -d @1000000000 a/f", check=True)
     async with face.watched() as seen:
         await face.sh("mv a/f b/g", check=True)
@@ -233,7 +235,7 @@ async def test_files_move_between_directories_with_their_time(face: Face) -> Non
     await face.sh("mkdir c; mv c a/; rmdir a/c a", check=True)
 
 
-async def test_tar_takes_everything_out_and_brings_it_back(face: Face, tmp_path: Path) -> None:
+async def test_tar_saves_and_restores_everything(face: Face, tmp_path: Path) -> None:
     await face.sh("echo s > storage.cfg; echo k > priv/key; echo name: a > qemu-server/100.conf", check=True)
     before = {file.path: (file.data, file.mtime) for file in face.host.tree.files()}
     archive = tmp_path / "pve.tar"
@@ -245,10 +247,10 @@ async def test_tar_takes_everything_out_and_brings_it_back(face: Face, tmp_path:
     assert after == {path: (data, int(mtime)) for path, (data, mtime) in before.items()}
 
 
-# Who sees what
+# Permissions
 
 
-async def test_who_is_not_root_sees_everything_but_priv_and_changes_nothing(face: Face) -> None:
+async def test_www_data_reads_everything_but_priv_and_changes_nothing(face: Face) -> None:
     await face.sh(
         "mkdir -p nodes/n2/priv; echo p > f; "
         "for d in priv nodes/n1/priv nodes/n2/priv; do echo s > $d/f; done",
@@ -271,7 +273,7 @@ async def test_who_is_not_root_sees_everything_but_priv_and_changes_nothing(face
     ]  # fmt: skip
 
 
-# What is made when it is read, and locks
+# Virtual files and locks
 
 
 async def test_virtual_files_and_links_can_neither_be_changed_nor_replaced(face: Face) -> None:
@@ -290,7 +292,7 @@ async def test_virtual_files_and_links_can_neither_be_changed_nor_replaced(face:
     await face.sh("echo 1 > .debug; grep -qx 1 .debug; echo 0 > .debug; grep -qx 0 .debug", check=True)
 
 
-async def test_virtual_files_show_what_is_so_now(face: Face) -> None:
+async def test_virtual_files_show_the_current_state(face: Face) -> None:
     await face.sh("echo name: a > qemu-server/100.conf; echo s > storage.cfg", check=True)
     guests = json.loads((await face.sh("cat .vmlist", check=True)).stdout)
     assert {vmid: (guest["node"], guest["type"]) for vmid, guest in guests["ids"].items()} == {
@@ -339,7 +341,7 @@ async def test_a_lock_is_taken_once_and_broken_only_when_it_was_not_renewed(face
         ("echo x > " + "n" * 256, errno.ENAMETOOLONG),
     ],
 )
-async def test_what_is_not_allowed_says_so_and_changes_nothing_else(
+async def test_a_forbidden_operation_fails_with_its_errno_and_changes_nothing_else(
     face: Face, script: str, error: int
 ) -> None:
     await face.sh("echo x > f", check=True)

@@ -1,4 +1,4 @@
-"""Storages on a real NFS server and a real SMB server, in one machine with its clients."""
+"""Tests storages on a real NFS server and a real SMB server, which run in one VM with their clients."""
 
 from __future__ import annotations
 
@@ -122,7 +122,7 @@ def smb_server(boot_real_kernel: Callable[[], Vm]) -> Vm:
 
 
 def check_cycle(machine: Vm, name: str) -> None:
-    """A storage is used, its server is gone and comes back, and the storage is removed."""
+    """Uses a storage, disconnects and reconnects its server, and removes the storage."""
     told: dict[str, Any] = json.loads(machine.python(CYCLE, name, CONFIG, timeout_s=300.0))
     print(told)
     assert told["files"] == [f"/srv/{name}/images/100/vm-100-disk-0.qcow2"]
@@ -131,15 +131,15 @@ def check_cycle(machine: Vm, name: str) -> None:
     assert told["size"] == 4 << 20 and told["freed"]
 
 
-def test_an_nfs_storage_is_inactive_without_its_server_and_goes_on_after(nfs_server: Vm) -> None:
+def test_an_nfs_storage_is_inactive_without_its_server_and_recovers(nfs_server: Vm) -> None:
     check_cycle(nfs_server, "nas")
 
 
-def test_an_smb_storage_is_inactive_without_its_server_and_goes_on_after(smb_server: Vm) -> None:
+def test_an_smb_storage_is_inactive_without_its_server_and_recovers(smb_server: Vm) -> None:
     check_cycle(smb_server, "share")
 
 
-def test_a_mount_hangs_while_its_server_is_gone_and_goes_on_after(nfs_server: Vm) -> None:
+def test_a_mount_hangs_while_its_server_is_gone_and_recovers(nfs_server: Vm) -> None:
     nfs_server.shell("mkdir -p /mnt/nas; mount -t nfs -o vers=4.2,hard,timeo=10 127.0.0.1:/ /mnt/nas")
     nfs_server.run("tee", "/mnt/nas/disk", input="of a guest")
     assert nfs_server.run("cat", "/srv/nas/disk").stdout == "of a guest"

@@ -1,4 +1,4 @@
-"""How many versions of a file others see when a program writes it: design.md, "A file is replaced whole"."""
+"""Tests which versions of a file other readers see while a program writes it in /etc/pve."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ REPLACED: dict[str, tuple[str, list[str | None]]] = {
         python("f = os.open('t', os.O_RDWR | os.O_CREAT); os.unlink('t'); os.write(f, b'a')",
                "assert os.pread(f, 9, 0) == b'a'"), []),
 }  # fmt: skip
-"""What is done to ``f``, which holds OLD, and every version of it that others see; None: it is not there."""
+"""Scripts that change ``f`` (initially OLD), with the versions that others see (None: absent)."""
 
 
 @pytest.mark.parametrize("name", REPLACED)
@@ -101,7 +101,7 @@ async def test_others_see_exactly_these_versions(face: Face, tmp_path: Path, nam
     ], "nothing is left beside it"
 
 
-async def test_a_new_file_with_a_time_of_its_own_is_one_version(face: Face) -> None:
+async def test_a_new_file_with_an_explicit_time_is_one_version(face: Face) -> None:
     async with face.watched() as seen:
         await face.sh("touch -d @1000000000 f; stat -c %Y f", check=True)
     assert seen == [("f", "")]
@@ -109,14 +109,14 @@ async def test_a_new_file_with_a_time_of_its_own_is_one_version(face: Face) -> N
     assert file is not None and file.mtime == 1_000_000_000
 
 
-async def test_the_history_tells_which_program_it_was(face: Face) -> None:
+async def test_the_history_names_the_program_that_made_a_change(face: Face) -> None:
     await face.sh("cp /etc/hostname f; rm f", check=True)
     revisions = await face.client.history("f")
     assert [revision.who.split(" pid ")[0] for revision in revisions] == ["uid 0", "uid 0"]
     assert [revision.who.rpartition(" ")[2] for revision in revisions] == ["rm", "cp"]
 
 
-async def test_whoever_has_a_file_open_reads_it_whole_when_another_takes_its_place(face: Face) -> None:
+async def test_an_open_file_stays_readable_when_it_is_replaced_or_removed(face: Face) -> None:
     await face.sh("head -c 400000 /dev/zero > f; echo new > g", check=True)
     done = await face.sh("exec 3<f; head -c 1000 <&3 | wc -c; mv g f; cat <&3 | wc -c; cat f", check=True)
     assert done.stdout == "1000\n399000\nnew\n"
@@ -141,10 +141,10 @@ print(len(rest), set(rest) == {0}, os.fstat(f).st_size, open("f").read(), flush=
     [[Rename("g", "f")], [Write("f", b"new\n")], [Delete("f"), Rename("g", "f")]],
     ids=["renamed over", "written", "removed and made anew"],
 )
-async def test_whoever_has_a_file_open_reads_it_whole_when_another_node_replaces_it(
+async def test_an_open_file_stays_readable_when_another_node_replaces_it(
     face: Face, operations: list[Operation]
 ) -> None:
-    """A change through the store's socket comes to the file system as one of another node does."""
+    """For the file system, a change through the store's socket is the same as one from another node."""
     await face.client.transact([Write("f", bytes(400_000)), Write("g", b"new\n")])
     async with face.running([sys.executable, "-c", READER]) as process:
         assert await process.line() == "1000"
@@ -153,7 +153,7 @@ async def test_whoever_has_a_file_open_reads_it_whole_when_another_node_replaces
         assert await process.line() == "399000 True 400000 new"
 
 
-async def test_whoever_has_a_file_open_for_writing_sees_what_another_node_makes_of_it(face: Face) -> None:
+async def test_a_file_open_for_writing_shows_another_nodes_change(face: Face) -> None:
     await face.client.write("f", b"old\n")
     script = (
         "import os, sys\nf = os.open('f', os.O_RDWR)\nprint(os.read(f, 9), flush=True)\n"
@@ -163,7 +163,7 @@ async def test_whoever_has_a_file_open_for_writing_sees_what_another_node_makes_
     async with face.running([sys.executable, "-c", script]) as process:
         assert await process.line() == r"b'old\n'"
         await face.client.write("f", b"new\n")
-        await face.sh("cat f", check=True)  # the kernel has taken the notification by now, or asks anyway
+        await face.sh("cat f", check=True)  # now the kernel's cache is invalidated or refreshed
         process.tell("go")
         assert await process.line() == r"b'new\n'"
         assert await process.line() == "closed"
@@ -178,7 +178,7 @@ EDITED = "edited\n"
 
 
 def at_terminal(argv: list[str], place: Path, home: Path, steps: list[tuple[bytes, bytes]]) -> bytes:
-    """Run a program at a terminal: wait for each text on the screen, then type; returns all it showed."""
+    """Runs a program in a terminal, types each step's keys when its text appears, and returns all output."""
     program, terminal = pty.openpty()
     shell = f"stty rows 24 cols 80; cd {shlex.quote(str(place))} && exec {shlex.join(argv)}"
     process = subprocess.Popen(
@@ -264,7 +264,7 @@ os.write(f, b"edi"); os.write(f, b"ted\\n"); os.fsync(f); os.close(f)
 
 @pytest.mark.parametrize(("editor", "versions"), [("vim", [None, EDITED]), ("nano", [EDITED])])
 async def test_the_system_calls_of_editors(face: Face, editor: str, versions: list[str | None]) -> None:
-    """Of vim (backupcopy=auto) and nano as they were traced, for machines without them."""
+    """Replays traced system calls of vim (backupcopy=auto) and nano, for machines without these editors."""
     await face.sh("echo old > f", check=True)
     async with face.watched() as seen:
         await face.sh(python(CALLS[editor]), check=True)

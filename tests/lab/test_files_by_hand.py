@@ -1,4 +1,4 @@
-"""Configurations that people and other systems wrote, on real nodes: shown, changed, started, moved."""
+"""Tests guest configurations written by hand or by other systems: shown, changed, started and migrated."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def there(cluster: Cluster, node: str, vmid: int) -> bytes:
     return base64.b64decode(cluster.say(node, "base64", f"/etc/pve/nodes/{node}/qemu-server/{vmid}.conf"))
 
 
-def test_a_file_full_of_oddities_is_a_guest_like_any_other(cluster: Cluster, guest: Maker) -> None:
+def test_an_oddly_formatted_configuration_works_and_keeps_its_bytes(cluster: Cluster, guest: Maker) -> None:
     vmid = guest("n1")
     put(cluster, "n1", vmid, ODD)
     shown = cluster.get("n1", f"/nodes/n1/qemu/{vmid}/config")
@@ -48,7 +48,7 @@ def test_a_file_full_of_oddities_is_a_guest_like_any_other(cluster: Cluster, gue
     assert there(cluster, "n2", vmid) == expected.replace(b"nameserver", b"name: web1\r\nnameserver")
 
 
-def test_a_slip_in_a_line_that_a_guest_needs_stops_its_start_alone(cluster: Cluster, guest: Maker) -> None:
+def test_an_invalid_required_setting_blocks_only_the_start(cluster: Cluster, guest: Maker) -> None:
     vmid = guest("n1", "--scsi0", "local:0.01")
     disk = json.loads(
         cluster.say("n1", "pvesh", "get", f"/nodes/n1/qemu/{vmid}/config", "--output-format", "json")

@@ -1,4 +1,4 @@
-"""A guest's agent asked from its node, and a guest switched off by it."""
+"""Tests commands to a real guest agent, including shutdown."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Firmware, TPM, CPUs and memory of guests on real nodes."""
+"""Tests guests' firmware, TPM, CPUs and memory on real nodes."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def beside(cluster: Cluster, node: str, vmid: int) -> list[str]:
 
 
 def digest(cluster: Cluster, node: str, vmid: int, key: str) -> str:
-    """A checksum of what lies in one of the guest's local volumes, zeros at its end aside."""
+    """Returns a checksum of one of the guest's local volumes, ignoring trailing zeros."""
     lines = cluster.say(node, "qm", "config", str(vmid)).splitlines()
     volume = dict(line.split(": ", 1) for line in lines)[key].partition(",")[0]
     path = f"/var/lib/vz/images/{volume.partition(':')[2]}"
@@ -55,7 +55,7 @@ def test_a_uefi_guest_with_tpm_rng_and_watchdog_counts_and_migrates(cluster: Clu
     assert "tpm-tis" in shown and "emulator" in shown
 
 
-def test_what_firmware_and_tpm_keep_goes_along(cluster: Cluster, guest: Maker) -> None:
+def test_efi_variables_and_tpm_state_migrate_with_the_guest(cluster: Cluster, guest: Maker) -> None:
     vmid = guest(
         "n1", *UEFI, "--memory", "128", "--efidisk0", "local:1,efitype=4m,pre-enrolled-keys=1",
         "--tpmstate0", "local:1,version=v2.0",
@@ -81,7 +81,9 @@ def bt(cluster: Cluster) -> Iterator[str]:
     cluster.say("n1", "pvesm", "remove", "bt")
 
 
-def test_firmware_and_tpm_go_back_with_the_guest(cluster: Cluster, bt: str, guest: Maker) -> None:
+def test_efi_variables_and_tpm_state_are_rolled_back_with_the_guest(
+    cluster: Cluster, bt: str, guest: Maker
+) -> None:
     vmid = guest("n1", *UEFI, "--memory", "128", "--efidisk0", f"{bt}:1,efitype=4m",
                  "--tpmstate0", f"{bt}:1,version=v2.0")  # fmt: skip
     number, images = str(vmid), f"/mnt/btrfs/images/{vmid}"
@@ -135,7 +137,7 @@ def test_variables_in_qcow2_and_a_raw_tpm_are_in_the_snapshot(cluster: Cluster, 
     assert "emulator" in cluster.say("n1", "qm", "monitor", number, "info tpm")
 
 
-def test_cpus_and_memory_are_plugged_and_go_along(cluster: Cluster, guest: Maker) -> None:
+def test_hot_plugged_cpus_and_memory_survive_a_migration(cluster: Cluster, guest: Maker) -> None:
     vmid = guest(
         "n1", *GUEST_OS[2:], "--memory", "1024", "--hotplug", "cpu,memory,disk,network",
         "--sockets", "2", "--vcpus", "1", "--agent", "1", "--cpulimit", "1.5",
@@ -164,7 +166,7 @@ def test_cpus_and_memory_are_plugged_and_go_along(cluster: Cluster, guest: Maker
 
 
 def limits(cluster: Cluster, node: str, vmid: int) -> tuple[int, ...]:
-    """What the guest's scope is held to: microseconds of a CPU each second, and its weight."""
+    """Returns the scope's CPU quota in microseconds per second, and its CPU weight."""
     unit = f"/org/freedesktop/systemd1/unit/_{ord(str(vmid)[0]):x}{str(vmid)[1:]}_2escope"
     ask = ("busctl", "get-property", "org.freedesktop.systemd1", unit, "org.freedesktop.systemd1.Scope")
     shown = cluster.say(node, *ask, "CPUQuotaPerSecUSec", "CPUWeight")
@@ -172,12 +174,12 @@ def limits(cluster: Cluster, node: str, vmid: int) -> tuple[int, ...]:
 
 
 def cpus(cluster: Cluster, node: str, vmid: int) -> int:
-    """How many CPUs the guest's QEMU has. Its system takes a new one only under a hypervisor it knows."""
+    """Counts QEMU's CPUs, because the guest's kernel accepts a new one only under a known hypervisor."""
     return cluster.say(node, "qm", "monitor", str(vmid), "info cpus").count("CPU #")
 
 
 def seen(cluster: Cluster, node: str, vmid: int, what: str, *, more_than: int = 0) -> int:
-    """How many pieces of memory the guest's system has, by its agent, once they are more than before."""
+    """Waits until the agent reports more than ``more_than`` memory blocks, and returns their number."""
     script = f"test $(qm guest cmd {vmid} {what} | grep -c phys-index) -gt {more_than}"
     cluster.until(node, script, timeout_s=60)
     return len(json.loads(cluster.say(node, "qm", "guest", "cmd", str(vmid), what)))

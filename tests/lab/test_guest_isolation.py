@@ -1,4 +1,4 @@
-"""What a broken-out guest could reach: QEMU has a uid, scope and filter of its own, and no other's files."""
+"""Tests guest isolation: QEMU has its own uid, scope and seccomp filter, and can't open others' files."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from lab_cluster import Cluster, Maker
 
-# Runs with another guest's identity; prints what it could open.
+# Runs with a guest's uid, and prints the paths that it can open.
 _TRY = """
 import glob, os, socket, sys
 uid, own = int(sys.argv[1]), sys.argv[2]

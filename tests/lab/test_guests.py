@@ -1,4 +1,4 @@
-"""Guests on an installed node: their ends are noticed, wrong input is refused by place and reason."""
+"""Tests guests on an installed node: crashes are noticed, and errors in input name the place and reason."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
         ("nonsense", ["nonsense", "the setting is ignored"], True),
     ],
 )
-def test_a_wrong_line_in_the_file_is_named_with_what_is_allowed(
+def test_an_invalid_line_is_reported_with_the_allowed_values(
     cluster: Cluster, guest: Maker, line: str, said: list[str], starts: bool
 ) -> None:
     vmid = guest("n1")
@@ -48,7 +48,7 @@ def test_a_wrong_line_in_the_file_is_named_with_what_is_allowed(
         ("dri: broken\n\tpath /mnt/x\n", ["storage.cfg line", "'dri'", "supported: btrfs, cifs, dir, nfs"]),
     ],
 )
-def test_a_wrong_storage_is_named_and_the_others_work(
+def test_an_invalid_storage_is_reported_and_the_others_work(
     cluster: Cluster, storage: str, said: list[str]
 ) -> None:
     before = cluster.say("n1", "cat", "/etc/pve/storage.cfg")
@@ -62,7 +62,7 @@ def test_a_wrong_storage_is_named_and_the_others_work(
 
 
 @pytest.mark.parametrize("source", ["/etc/os-release", "/etc", "/nowhere", "/dev/null"])
-def test_what_is_no_disk_image_is_refused_before_anything_is_written(
+def test_importing_a_non_image_is_refused_before_anything_is_written(
     cluster: Cluster, guest: Maker, source: str
 ) -> None:
     vmid = guest("n1")
@@ -73,8 +73,8 @@ def test_what_is_no_disk_image_is_refused_before_anything_is_written(
     assert cluster.say("n1", "cat", f"/etc/pve/qemu-server/{vmid}.conf") == before
 
 
-def test_an_image_that_names_other_files_is_refused(cluster: Cluster, guest: Maker) -> None:
-    """A backing file would let an image read any file of the node's."""
+def test_an_image_with_a_backing_file_is_refused(cluster: Cluster, guest: Maker) -> None:
+    """A backing file would let an image read any file on the node."""
     vmid = guest("n1")
     image = "/root/trojan.qcow2"
     cluster.say("n1", "qemu-img", "create", "-q", "-f", "qcow2", "-b", "/etc/shadow", "-F", "raw", image)
@@ -84,7 +84,7 @@ def test_an_image_that_names_other_files_is_refused(cluster: Cluster, guest: Mak
     assert cluster.traces("n1", vmid) == []
 
 
-def test_a_missing_bridge_is_said_and_nothing_stays(cluster: Cluster, guest: Maker) -> None:
+def test_a_missing_bridge_is_reported_and_leaves_nothing_behind(cluster: Cluster, guest: Maker) -> None:
     vmid = guest("n1", "--net0", "virtio,bridge=vmbr77")
     assert "vmbr77" in cluster.fails("n1", "qm", "start", str(vmid))
     assert cluster.status("n1", vmid) == "stopped"
@@ -126,7 +126,7 @@ with socket.socket(socket.AF_UNIX) as stream:
     ],
     ids=["killed", "aborted"],
 )
-def test_a_crash_is_noticed_within_a_second_and_told_with_its_last_output(
+def test_a_crash_is_logged_within_a_second_with_its_last_output(
     cluster: Cluster, guest: Maker, number: int, words: str, told: str
 ) -> None:
     vmid = guest("n1", "--scsi0", "local:0.01", "--net0", "virtio,bridge=vmbr0")
@@ -152,7 +152,7 @@ def test_a_crash_is_noticed_within_a_second_and_told_with_its_last_output(
     assert cluster.status("n1", vmid) == "running"
 
 
-def test_a_lock_left_behind_is_named_and_taken_away_by_unlock(cluster: Cluster, guest: Maker) -> None:
+def test_a_stale_lock_is_reported_and_removed_by_unlock(cluster: Cluster, guest: Maker) -> None:
     vmid = guest("n1")
     cluster.say("n1", "sh", "-c", f"echo 'lock: backup' >> /etc/pve/qemu-server/{vmid}.conf")
     assert "VM is locked (backup)" in cluster.fails("n1", "qm", "start", str(vmid))

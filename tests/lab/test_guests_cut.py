@@ -1,9 +1,10 @@
-"""A power cut at any step of a clone, a template, a move, a snapshot, its deletion, a rollback, a suspension
-to disk or the waking from there leaves the guest whole: as before or as after, with what its disks held,
-unlocked; and nothing half-made stays.
+"""Tests that a power cut at any step of a guest operation leaves the guest in the old or the new state.
 
-The points come from a rehearsal of each change. Which are cut comes from a seed that is printed:
-KVORUM_WALK_SEED replays one. Three in CI, every one with KVORUM_SOAK=1.
+The operations are clone, template, disk move, snapshot, snapshot deletion, rollback, hibernation and resume.
+The guest must keep its disks' contents and be unlocked, and no leftovers may remain.
+
+A trial run of each operation finds its points. A printed seed chooses among them; KVORUM_WALK_SEED sets it.
+CI runs three cases, KVORUM_SOAK=1 runs all.
 """
 
 from __future__ import annotations
@@ -26,9 +27,9 @@ if TYPE_CHECKING:
 SOAK = bool(os.environ.get("KVORUM_SOAK"))
 SEED = int(os.environ.get("KVORUM_WALK_SEED") or (random.randrange(1 << 32) if SOAK else 3))
 ONLY = os.environ.get("KVORUM_WALK_ONLY", "")
-"""A part of the cases' names: only those are walked."""
+"""Only cases whose name contains this text are run."""
 PART, _, PARTS = (os.environ.get("KVORUM_WALK_PART") or "1/1").partition("/")
-"""``2/3``: of each change the second third of its cases, so that a long walk goes in pieces."""
+"""Splits a long run: ``2/3`` runs the second third of each operation's cases."""
 SAMPLED = 3
 
 
@@ -47,14 +48,14 @@ def carry_out(walk: Walk, cases: Iterable[Case]) -> None:
 
 @pytest.mark.skipif(SOAK or bool(ONLY), reason="all of them are walked")
 @pytest.mark.timeout(300)
-def test_a_sample_of_cuts_leaves_the_guest_whole(walk: Walk) -> None:
+def test_a_sample_of_power_cuts_leaves_the_guest_consistent(walk: Walk) -> None:
     carry_out(walk, walk.sample(SEED, SAMPLED))
 
 
 @pytest.mark.skipif(not (SOAK or ONLY), reason="KVORUM_SOAK=1 walks them all")
 @pytest.mark.parametrize("change", CHANGES)
 @pytest.mark.timeout(3600)
-def test_every_cut_leaves_the_guest_whole(walk: Walk, change: str) -> None:
+def test_every_power_cut_leaves_the_guest_consistent(walk: Walk, change: str) -> None:
     cases = [case for case in walk.every(change) if ONLY in str(case)]
     first, after = (len(cases) * each // int(PARTS) for each in (int(PART) - 1, int(PART)))
     cases = cases[first:after]

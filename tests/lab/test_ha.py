@@ -1,4 +1,4 @@
-"""A node dies, and its HA guests run elsewhere, once; a guest that crashes is back at once."""
+"""Tests HA on real nodes: a dead node's guests run on exactly one other node, and crashed guests restart."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ DAEMONS = ("pve-ha-lrm", "pve-ha-crm")
 
 @pytest.fixture(scope="module")
 def ha(formed: Cluster) -> Iterator[Cluster]:
-    """The cluster with HA on all nodes, and one HA guest on n3 with a disk that all nodes see."""
+    """The cluster with HA on all nodes, and one HA guest on n3 with a shared disk."""
     cluster = formed
     for node in NODES:
         cluster.say(node, "systemctl", "enable", "-q", "--now", *DAEMONS)
@@ -34,19 +34,19 @@ def ha(formed: Cluster) -> Iterator[Cluster]:
             cluster.say(node, "systemctl", "disable", "-q", "--now", *DAEMONS)
         cluster.remove(VMID)
         cluster.say("n1", "sh", "-c", "rm -rf /etc/pve/ha/*")
-        # What the daemons have told all nodes is forgotten 30 s later.
+        # The status that the daemons have published expires after 30 s.
         cluster.until("n1", "test \"$(ha-manager status)\" = 'quorum OK'", timeout_s=60)
 
 
 def home(cluster: Cluster) -> str:
-    """The node where the manager has the guest running."""
+    """Returns the node to which the manager has assigned the guest."""
     running = next(m["name"] for m in cluster.lab.status()["machines"] if m["state"] == "running")
     status = json.loads(cluster.say(running, "cat", "/etc/pve/ha/manager_status"))
     return str(status["service_status"][f"vm:{VMID}"]["node"])
 
 
 def runs_on(cluster: Cluster) -> list[str]:
-    """The nodes on which a QEMU of the guest lives."""
+    """Returns the nodes that have a QEMU process for the guest."""
     command = f"pgrep -f '[q]emu-system.*{VMID}' >/dev/null && echo yes || true"
     running = {m["name"] for m in cluster.lab.status()["machines"] if m["state"] == "running"}
     return [node for node in NODES if node in running and cluster.say(node, "sh", "-c", command).strip()]
@@ -70,7 +70,7 @@ def test_a_move_by_qm_goes_through_ha(ha: Cluster) -> None:
 
 
 def bring_to(cluster: Cluster, node: str) -> None:
-    """Have the guest run on a node."""
+    """Moves the guest to ``node`` and waits until it runs there."""
     cluster.until(node, f"ha-manager status | grep -q 'vm:{VMID} (.*, started)'", timeout_s=60)
     if home(cluster) != node:
         cluster.say(node, "ha-manager", "migrate", str(VMID), node)
@@ -92,7 +92,7 @@ def runs_elsewhere(cluster: Cluster, lost: str) -> None:
 
 
 def back(cluster: Cluster) -> None:
-    """Wait until all nodes are together again, and the guest runs once."""
+    """Waits until all nodes are back in the cluster and exactly one runs the guest."""
     end = time.monotonic() + 90
     while not all(up(cluster, node) for node in NODES):  # the lab has no event for it
         assert time.monotonic() < end
@@ -106,7 +106,7 @@ def back(cluster: Cluster) -> None:
     assert len(found) == 1
 
 
-def test_killed_and_restarted_daemons_and_a_guest_that_hangs_cost_no_restart(ha: Cluster) -> None:
+def test_daemon_restarts_and_a_hung_guest_cause_no_guest_restart_or_reset(ha: Cluster) -> None:
     node = "n2"
     bring_to(ha, node)
     pid, before = ha.pid(node, VMID), resets(ha, node)
@@ -135,7 +135,7 @@ def test_a_fence_agent_switches_a_lost_node_off_and_on_again(ha: Cluster) -> Non
         ha.lab.cut("n3")
         runs_elsewhere(ha, "n3")
         ha.until("n1", "grep -q 'n3 was switched off by n3-power' /etc/pve/.clusterlog")
-        back(ha)  # nobody but HA has switched it on
+        back(ha)  # only HA can have powered the node on
     finally:
         ha.say("n1", "ha-manager", "fence-remove", "n3-power")
 
@@ -176,7 +176,7 @@ def test_a_node_whose_system_disk_is_read_only_loses_its_guest(ha: Cluster) -> N
     back(ha)
 
 
-def test_after_a_power_failure_the_guest_of_a_node_that_stays_away_runs_elsewhere(ha: Cluster) -> None:
+def test_after_a_full_outage_the_guest_of_a_node_that_stays_off_runs_elsewhere(ha: Cluster) -> None:
     bring_to(ha, "n3")
     for node in NODES:
         ha.lab.cut(node)
@@ -201,13 +201,13 @@ def test_a_frozen_node_is_reset_and_its_guest_runs_once(ha: Cluster) -> None:
 
 
 def booted(cluster: Cluster, node: str) -> bool:
-    """Whether the node runs, and /run is that of another boot than before."""
+    """Returns whether the node is running and has rebooted since the marker file was created."""
     if not up(cluster, node):
         return False
     try:
         return cluster.run(node, "test", "!", "-e", "/run/before-the-reboot").returncode == 0
     except LabError:
-        return False  # it goes down just now
+        return False  # the node is shutting down
 
 
 def up(cluster: Cluster, node: str) -> bool:
@@ -241,7 +241,7 @@ def test_guests_wait_for_a_node_that_reboots_and_leave_one_that_is_switched_off(
     assert runs_on(ha) == [target]
 
 
-def test_a_guest_with_local_disks_goes_on_from_its_replica(ha: Cluster) -> None:
+def test_a_guest_with_local_disks_is_recovered_from_its_replica(ha: Cluster) -> None:
     bring_to(ha, "n3")
     vmid, job = VMID + 1, f"{VMID + 1}-0"
     disk = ("--scsi0", "local:0.0625,format=qcow2")

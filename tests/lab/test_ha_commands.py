@@ -1,4 +1,4 @@
-"""``ha-manager`` on real nodes: every command, as administrators type it."""
+"""Tests every ``ha-manager`` command on real nodes."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from lab_cluster import SHARED, Cluster, Maker
 
 @pytest.fixture
 def clean(cluster: Cluster) -> Iterator[Cluster]:
-    """The cluster; its HA files go after the test, before its guests do."""
+    """The cluster. Its HA files are removed after the test, before the guests are."""
     yield cluster
     cluster.say(
         "n1", "sh", "-c", "rm -f /etc/pve/ha/resources.cfg /etc/pve/ha/rules.cfg /etc/pve/ha/groups.cfg"
@@ -64,7 +64,7 @@ def test_ha_is_configured_by_commands(guest: Maker, clean: Cluster) -> None:
     manage("set", str(dns), "--group", "rack")
     assert f"used by vm:{dns}" in refused("groupremove", "rack")
 
-    # orders need a daemon that carries them out; qm acts by itself until there is one
+    # these commands need an HA daemon; without one, qm acts directly
     for order in (
         ("migrate", str(web), "n2"),
         ("relocate", f"vm:{web}", "n2"),
@@ -80,7 +80,7 @@ def test_ha_is_configured_by_commands(guest: Maker, clean: Cluster) -> None:
     assert cluster.status("n1", web) == "running"
     cluster.say("n1", "qm", "stop", str(web))
 
-    # everything goes again, and what was written by hand stays
+    # removing everything keeps the hand-written comment
     cluster.say("n1", "sh", "-c", "echo '# rack 7' >> /etc/pve/ha/resources.cfg")
     manage("remove", str(dns))
     manage("groupremove", "rack")

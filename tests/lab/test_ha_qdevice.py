@@ -1,4 +1,4 @@
-"""Two nodes and a QDevice: one node dies, and its HA guest starts on the other, whose own guest runs on."""
+"""Tests HA with two nodes and a QDevice: the survivor starts the dead node's guest and is not reset."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def test_the_guest_of_a_dead_node_starts_on_the_other(pair: Cluster) -> None:
     pair.say("n2", "ha-manager", "add", str(OTHER))
     pair.until("n2", f"ha-manager status | grep -q 'vm:{OTHER} (n2, started)'")
     pair.say("n2", "touch", MARK)
-    # The store counts n1 long before its HA agent answers.
+    # Make n1 rejoin the store long before its HA agent answers.
     pair.say("n1", "sh", "-c", "systemctl disable -q pve-ha-lrm && sync")
     pair.lab.cut("n1")
     pair.until("n2", f"qm status {VMID} | grep -q running", timeout_s=90)

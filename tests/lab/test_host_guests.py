@@ -1,4 +1,4 @@
-"""Guests go down before their host and come up with it: in order, cleanly, and only with quorum."""
+"""Tests that guests shut down and start with their host: in order, cleanly, and only with quorum."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def tasks(cluster: Cluster, node: str, kind: str) -> list[dict[str, object]]:
 
 
 def said(cluster: Cluster, node: str, kind: str) -> list[str]:
-    """What the newest task of a kind said."""
+    """Returns the log of the newest task of a kind."""
     upid = str(tasks(cluster, node, kind)[0]["upid"])
     rows = cluster.get(node, f"/nodes/{node}/tasks/{upid}/log")
     assert isinstance(rows, list)
@@ -33,7 +33,7 @@ def said(cluster: Cluster, node: str, kind: str) -> list[str]:
 
 
 def rebooted(cluster: Cluster, node: str) -> None:
-    """Have a node reboot as the API does it, and wait until it is back."""
+    """Reboots a node through the API, and waits until it is back."""
     cluster.say(node, "touch", "/run/before")
     cluster.say(node, "pvesh", "create", f"/nodes/{node}/status", "--command", "reboot")
     end = time.monotonic() + 90
@@ -41,7 +41,7 @@ def rebooted(cluster: Cluster, node: str) -> None:
         with suppress(LabError):
             if cluster.run(node, "test", "-e", "/run/before").returncode == 1:
                 return cluster.settled()
-        time.sleep(0.2)  # a machine that is off has no event for us
+        time.sleep(0.2)  # poll: there is no event for a machine that is off
     pytest.fail(f"{node} did not come back from its reboot within 90 s")
 
 
@@ -70,7 +70,7 @@ def test_guests_go_down_and_come_up_with_their_host(cluster: Cluster, guest: Mak
     wait_count(cluster, "n1", first)
     cluster.say("n1", "qm", "set", str(first), "--onboot", "0")
 
-    # The power goes, and when it is back nobody else is there: nothing starts until the cluster has quorum.
+    # After a power cut the node boots in isolation. No guest may start until it has quorum.
     cluster.lab.partition("n1|n2,n3")
     cluster.lab.cut("n1")
     cluster.lab.power("n1")

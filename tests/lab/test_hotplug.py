@@ -1,4 +1,4 @@
-"""A running guest takes disks and cards and lets them go, waits with the rest, and migrates as it is then."""
+"""Tests hot-plugging of disks and network cards, migration afterwards, and changes that stay pending."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def settings(cluster: Cluster, node: str, vmid: int) -> dict[str, str]:
     return dict(line.split(": ", 1) for line in lines)
 
 
-def test_a_guest_with_what_was_plugged_lets_it_go_and_migrates(cluster: Cluster, guest: Maker) -> None:
+def test_hot_plugged_devices_migrate_and_can_be_unplugged(cluster: Cluster, guest: Maker) -> None:
     vmid = guest("n1", "--scsihw", "virtio-scsi-pci", *GUEST_OS)
     boot(cluster, vmid)
     pid = cluster.pid("n1", vmid)

@@ -1,4 +1,4 @@
-"""The test guest does what it promises, under plain QEMU with TCG on this host."""
+"""Tests the test guest's image under plain QEMU with TCG on this host."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ class Guest:
         self.process = subprocess.Popen(argv, stdout=subprocess.PIPE, stdin=subprocess.DEVNULL)
 
     def wait_line(self, pattern: str, deadline_s: float = BOOT_DEADLINE_S) -> re.Match[str]:
-        """The first line from now on that fits; every line is kept in ``lines``."""
+        """Waits for the next line that matches ``pattern``. Records every line in ``lines``."""
         end = time.monotonic() + deadline_s
         assert self.process.stdout is not None
         while True:
@@ -91,7 +91,7 @@ class Guest:
         return [int(m[1]) for line in self.lines if (m := re.search(r"^count (\d+)$", line))]
 
     def answer(self) -> dict[str, object]:
-        """What the guest says over HTTP."""
+        """Returns the guest's status from its HTTP server."""
         with urllib.request.urlopen(f"http://127.0.0.1:{self.http}/", timeout=20) as reply:
             told: dict[str, object] = json.load(reply)
             return told
@@ -118,14 +118,14 @@ def disks(guest_image: Path, tmp_path: Path) -> Path:
 
 @pytest.fixture(scope="module")
 def guest(guest_image: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guest]:
-    """Runs for all tests that only look at it: each boot takes the processor for seven seconds."""
+    """A guest shared by all read-only tests, because each boot takes seven seconds of processor time."""
     running = Guest(make_disks(guest_image, tmp_path_factory.mktemp("guest")))
     yield running
     running.close()
 
 
 def sequence(disk: Path, offset: int) -> ring.Sequence:
-    """What a powered off guest left in a disk's ring."""
+    """Returns the counter values that a stopped guest left in a disk's ring buffer."""
     raw = disk.with_suffix(".raw")
     subprocess.run(["qemu-img", "convert", "-O", "raw", str(disk), str(raw)], check=True)
     with raw.open("rb") as content:
@@ -135,10 +135,10 @@ def sequence(disk: Path, offset: int) -> ring.Sequence:
     return found
 
 
-def test_it_counts_five_times_a_second_and_skips_nothing(guest: Guest) -> None:
+def test_the_guest_counts_five_times_a_second_and_skips_nothing(guest: Guest) -> None:
     last = int(guest.wait_line(r"^count (\d+)$")[1])
     took_s: list[float] = []
-    while not took_s or took_s[-1] >= 8:  # a busy host may be slow for a while, not for three whiles
+    while not took_s or took_s[-1] >= 8:  # allow three tries on a busy host
         began, last = time.monotonic(), last + 25
         guest.wait_line(rf"^count {last}$", 30)
         took_s.append(time.monotonic() - began)
@@ -147,7 +147,7 @@ def test_it_counts_five_times_a_second_and_skips_nothing(guest: Guest) -> None:
     assert counts == list(range(1, last + 1))
 
 
-def test_it_answers_http_with_the_count_and_what_is_flushed(guest: Guest) -> None:
+def test_the_guest_reports_its_count_and_disks_over_http(guest: Guest) -> None:
     shown = int(guest.wait_line(r"^count (\d+)$")[1])
     told = guest.answer()
     assert isinstance(told["count"], int) and told["count"] >= shown
@@ -156,7 +156,7 @@ def test_it_answers_http_with_the_count_and_what_is_flushed(guest: Guest) -> Non
     assert all(disk["error"] == 0 for disk in told["disks"].values())
 
 
-def test_it_echoes_a_hundred_packets_a_second(guest: Guest) -> None:
+def test_the_guest_echoes_a_hundred_packets_a_second(guest: Guest) -> None:
     guest.wait_line(r"^count \d+$")
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as prober:
         prober.settimeout(10)
@@ -176,7 +176,7 @@ def test_it_echoes_a_hundred_packets_a_second(guest: Guest) -> None:
     assert len(answered) == 300
 
 
-def test_what_it_called_flushed_is_there_after_a_power_cut_and_it_goes_on_from_there(disks: Path) -> None:
+def test_flushed_counts_survive_a_power_cut_and_the_guest_continues_from_them(disks: Path) -> None:
     guest = Guest(disks)
     try:
         guest.wait_line(r"^count 15$")
@@ -227,7 +227,7 @@ def shut_down_by_the_agent(guest: Guest) -> None:
 @pytest.mark.parametrize(
     ("bus", "switch_off"), [("scsi", press_the_power_button), ("sata", shut_down_by_the_agent)]
 )
-def test_it_boots_from_other_buses_too_and_goes_off_when_asked(
+def test_the_guest_boots_from_other_buses_and_shuts_down_on_request(
     disks: Path, bus: str, switch_off: Callable[[Guest], None]
 ) -> None:
     guest = Guest(disks, bus)
@@ -235,7 +235,7 @@ def test_it_boots_from_other_buses_too_and_goes_off_when_asked(
         guest.wait_line(r"^count 5$")
         told = guest.answer()["disks"]
         assert isinstance(told, dict)
-        # Which of the two is sda is not promised: Linux probes disks side by side.
+        # Either disk may be sda, because Linux probes disks in parallel.
         assert set(told) in ({"sda2", "sdb"}, {"sdb2", "sda"})
         assert all(disk["flushed"] > 0 for disk in told.values())
         switch_off(guest)

@@ -1,4 +1,4 @@
-"""The kernel's caches are taken back under load: nothing hangs, and no reader sees a mixture or the past."""
+"""Tests kernel cache invalidation under load: nothing hangs, and no reader sees mixed or older content."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ print(reads, min(newest.values()), flush=True)
 
 
 def step(number: int) -> list[Operation]:
-    """Every file's next content, by turns written and renamed over."""
+    """Returns the operations that update every file, alternately by a write and by a rename."""
     content = f"{number:08d}".encode() * WORDS
     operations: list[Operation] = []
     for file in range(FILES):

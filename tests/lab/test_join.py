@@ -1,4 +1,7 @@
-"""Nodes come in: by token, two at once, under a certificate that browsers know; who may not is elsewhere."""
+"""Tests joins by token, concurrent joins, and the page's certificate.
+
+See test_join_refused.py for refusals.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ if TYPE_CHECKING:
 
 _TOKEN = re.compile(r"--token (kvorum-join-\S+)")
 
-# Trusts one authority alone, checks name and chain, and says who signed what it saw: as a browser would.
+# Visits the page like a browser that trusts only one CA and checks the name and the chain.
 _VISIT = """
 import socket, ssl, sys, time
 context = ssl.create_default_context(cafile=sys.argv[1])
@@ -45,7 +48,7 @@ while True:
 
 @pytest.fixture
 def four(make_lab: Callable[[Plan], Lab]) -> Cluster:
-    """n1 is a cluster of one; n2 to n4 are nodes of their own."""
+    """n1 is a one-node cluster; n2 to n4 are standalone."""
     cluster = Cluster(make_lab(Plan(4)))
     cluster.say("n1", "pvecm", "create", "walk", "--link0", address(cluster.lab, "n1", 0))
     return cluster
@@ -58,20 +61,20 @@ def token(cluster: Cluster, node: str = "n1") -> str:
 
 
 def by_token(cluster: Cluster, node: str, text: str, peer: str = "n1") -> str:
-    """Join by a token; all that was said."""
+    """Joins by a token, and returns the exit status and all output."""
     argv = ("pvecm", "add", address(cluster.lab, peer, 0), "--token", text)
     done = cluster.run(node, *argv, "--link0", address(cluster.lab, node, 0), timeout_s=180)
     return f"{done.returncode}: {done.stdout}{done.stderr}"
 
 
 def visit(cluster: Cluster, authority: str, page: str, seconds: float = 0) -> str:
-    """Look at a page from n1, trusting one authority; empty when all was well."""
+    """Visits a node's page from n1, trusting one CA. Returns the error, or an empty string."""
     argv = ("python3", "-c", _VISIT, authority, address(cluster.lab, page, 0), str(seconds))
     return cluster.run("n1", *argv, timeout_s=seconds + 30).stderr
 
 
 @pytest.mark.timeout(500)
-def test_nodes_join_by_token_one_after_another_under_the_certificate_that_browsers_know(
+def test_nodes_join_by_token_and_keep_their_certificate_until_takecert(
     four: Cluster,
 ) -> None:
     former = four.say("n2", "cat", "/etc/pve/pve-root-ca.pem")
@@ -111,9 +114,9 @@ def test_nodes_join_by_token_one_after_another_under_the_certificate_that_browse
 
 
 @pytest.mark.timeout(400)
-def test_a_node_that_loses_power_in_its_join_is_taken_off_again(four: Cluster) -> None:
+def test_a_node_that_loses_power_during_its_join_is_removed_again(four: Cluster) -> None:
     peer, link = address(four.lab, "n1", 0), ("--link0", address(four.lab, "n2", 0))
-    # The joining node loses power when it is listed and not here; alone, the peer has no quorum then.
+    # The node loses power when it is configured but not yet a member, so the peer loses quorum.
     secret = token(four)
     with four.following("n2", "pvecm", "add", peer, "--token", secret, *link) as join:
         join.until("stop pve-cluster service")

@@ -1,6 +1,6 @@
-"""Who may not join is told so by one sentence, and nothing changes on either side; then guests come along.
+"""Tests that a refused join gives its reason and changes nothing, and that a node can bring its guests.
 
-n1 and n2 are a cluster, n3 is a cluster of its own, n4 wants in.
+n1 and n2 form a cluster, n3 is a separate cluster, and n4 tries to join.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.timeout(300)
 PEER = "198.18.10.1"
 ROOM = "/usr/lib/kvorum/lib/python3*/site-packages/kvorum/cluster"
 
-# What a refused join must not touch: files (but for those made up when read), and what corosync runs.
+# The state that a refused join must not change: files (except virtual ones) and Corosync's version.
 _STATE = r"""
 cd /etc/pve && find . -type f ! -name '.*' ! -path './priv/lock/*' | sort | xargs sha256sum
 sha256sum /etc/corosync/corosync.conf /etc/corosync/authkey 2>&1
@@ -86,7 +86,7 @@ def unchanged(cluster: Cluster, *nodes: str) -> Iterator[None]:
 
 
 def refused(cluster: Cluster, node: str, *argv: str, password: str = "") -> str:
-    """The one sentence, or the list of them, by which a join is refused."""
+    """Runs a join that must fail, and returns its output."""
     done = cluster.run(node, "pvecm", "add", *argv, input=f"{password or cluster.lab.password}\n")
     assert done.returncode != 0, done
     said = done.stdout + done.stderr
@@ -94,7 +94,7 @@ def refused(cluster: Cluster, node: str, *argv: str, password: str = "") -> str:
     return said
 
 
-def test_a_wrong_password_fingerprint_or_token_is_named(four: Cluster) -> None:
+def test_a_wrong_password_fingerprint_or_token_is_reported(four: Cluster) -> None:
     ours, theirs = fingerprint(four, "n1"), fingerprint(four, "n3")
     pinned, own = ("--fingerprint", ours), links(four, "n4")
     used = four.say("n2", "cat", "/root/token")
@@ -114,7 +114,7 @@ def test_a_wrong_password_fingerprint_or_token_is_named(four: Cluster) -> None:
         assert "this join token is not valid for this cluster" in said
 
 
-def test_wrong_names_addresses_and_links_are_named(four: Cluster) -> None:
+def test_wrong_names_addresses_and_links_are_reported(four: Cluster) -> None:
     pinned, own = ("--fingerprint", fingerprint(four, "n1")), links(four, "n4")
     with unchanged(four, "n1", "n2", "n4"):
         for name in ("a_b", "-x", "sixteen-letters-"):
@@ -133,7 +133,7 @@ def test_wrong_names_addresses_and_links_are_named(four: Cluster) -> None:
             assert f"link 1: node '{node}' does not answer at {other} from 198.18.11.4" in said
 
 
-def test_another_version_or_clock_is_named(four: Cluster) -> None:
+def test_a_different_version_or_clock_is_reported(four: Cluster) -> None:
     pinned, own = ("--fingerprint", fingerprint(four, "n1")), links(four, "n4")
     with unchanged(four, "n1", "n2"):
         request = ("--new_node_ip", "198.18.10.4", "--apiversion", "2", *own)
@@ -183,8 +183,8 @@ def test_a_member_of_any_cluster_and_a_name_that_is_taken_are_refused(four: Clus
                 assert "the cluster already has a node 'n2'; rename this node first" in said
 
 
-def test_a_node_with_guests_is_told_of_them_and_comes_with_them_by_mv(four: Cluster) -> None:
-    """The way that how-tos show: guests' files are moved away, and back after the join."""
+def test_a_node_with_guests_is_refused_and_can_bring_them_by_mv(four: Cluster) -> None:
+    """Follows the common how-tos: move the guests' files away, join, and move them back."""
     four.create("n1", 100)
     four.create("n4", 100, "--scsi0", "local:0.01")
     four.create("n4", 104, "--scsi0", "local:0.01")
@@ -215,8 +215,8 @@ def test_a_node_with_guests_is_told_of_them_and_comes_with_them_by_mv(four: Clus
         four.say("n4", "qm", "stop", str(vmid))
 
 
-def test_guests_and_their_storage_come_along_in_one_step(four: Cluster) -> None:
-    """``--keep-guests``: what the cluster has not, comes; what clashes, is listed before anything changes."""
+def test_keep_guests_brings_guests_and_their_storage_in_one_step(four: Cluster) -> None:
+    """``--keep-guests`` imports what the cluster lacks, and lists conflicts before it changes anything."""
     four.say("n3", "pvecm", "leave")
     four.until("n3", "touch /etc/pve/alone 2>/dev/null && rm /etc/pve/alone", 40)
     four.say("n3", "sh", "-c", "mkdir /mnt/fast && pvesm add dir fast --path /mnt/fast --content images")

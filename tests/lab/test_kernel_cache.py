@@ -1,4 +1,4 @@
-"""The kernel keeps nothing that is no longer so, whatever two programs and another node do to a file."""
+"""Tests that the kernel's cache never stays stale, whatever two programs and another node do to a file."""
 
 from __future__ import annotations
 
@@ -96,7 +96,7 @@ def held_by_store(face: Face, name: str) -> object:
 
 
 @pytest.mark.timeout(600)
-async def test_what_the_kernel_shows_is_what_the_store_has(face: Face) -> None:
+async def test_the_kernels_view_matches_the_store_after_random_operations(face: Face) -> None:
     argv = [sys.executable, "-c", PROGRAM]
     async with face.running(argv) as one, face.running(argv) as two:
         ways = json.loads(await one.line())
@@ -124,9 +124,9 @@ async def test_what_the_kernel_shows_is_what_the_store_has(face: Face) -> None:
 
 
 async def assert_told(program: Running, way: str, name: str, there: Callable[[], object], after: str) -> None:
-    """Raise unless the kernel shows a program what is there, now or when it has been told.
+    """Waits until the program sees the store's content, and fails after ``TOLD_S``.
 
-    What is there is looked at each time: a file that was only emptied is committed after its close.
+    The store is read again each time, because a file that was only truncated is committed after its close.
     """
     deadline = asyncio.get_running_loop().time() + TOLD_S
     while (shown := await ask(program, way, name)) != (now := there()):
@@ -134,8 +134,8 @@ async def assert_told(program: Running, way: str, name: str, there: Callable[[],
 
 
 @pytest.mark.parametrize("opened", ["before", "meanwhile"])
-async def test_what_another_maps_while_a_file_is_written_is_not_kept(face: Face, opened: str) -> None:
-    """What the file was comes into the page where nothing is written yet."""
+async def test_a_page_mapped_during_a_write_does_not_stay_stale(face: Face, opened: str) -> None:
+    """The mapping loads the old content into the part of the page that is not written yet."""
     await face.sh("yes old | head -c 4096 > a", check=True)
     argv = [sys.executable, "-c", PROGRAM]
     async with face.running(argv) as writer, face.running(argv) as reader:

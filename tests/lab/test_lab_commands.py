@@ -1,4 +1,4 @@
-"""``kvorum lab``'s commands on a running lab, as a user types them."""
+"""Tests the ``kvorum lab`` commands on a running lab."""
 
 from __future__ import annotations
 
@@ -30,16 +30,16 @@ def test_exec_passes_input_output_and_exit_status_on(lab: Lab) -> None:
     assert (done.stdout, done.stderr, done.returncode) == ("in\nn2\n", "wrong\n", 7)
 
 
-def test_a_command_killed_by_a_signal_ends_as_a_shell_tells_it(lab: Lab) -> None:
+def test_a_command_killed_by_a_signal_exits_with_128_plus_the_signal(lab: Lab) -> None:
     assert _kvorum(lab, "exec", "n1", "--", "sh", "-c", "kill -KILL $$").returncode == 128 + 9
 
 
-def test_shell_is_roots_with_the_exit_status_of_its_last_command(lab: Lab) -> None:
+def test_shell_runs_as_root_and_returns_the_last_exit_status(lab: Lab) -> None:
     done = _kvorum(lab, "shell", "n3", said="id -un; pwd; hostname; exit 5\n")
     assert (done.stdout, done.returncode) == ("root\n/root\nn3\n", 5)
 
 
-def test_status_tells_programs_all_it_shows(lab: Lab) -> None:
+def test_status_gives_the_same_facts_as_json_and_as_text(lab: Lab) -> None:
     lab.cut("n3")
     told = json.loads(_kvorum(lab, "status", "--json").stdout)
     machine = {m["name"]: m for m in told["machines"]}
@@ -72,7 +72,9 @@ def test_the_journal_is_shown_also_of_a_machine_that_is_off(lab: Lab) -> None:
         (("partition", "n1"), "n1"),
     ],
 )
-def test_what_can_not_be_done_is_one_sentence(lab: Lab, argv: tuple[str, ...], said: str) -> None:
+def test_an_impossible_command_fails_with_a_one_line_error(
+    lab: Lab, argv: tuple[str, ...], said: str
+) -> None:
     done = _kvorum(lab, *argv)
     assert done.returncode == 1
     assert said in done.stderr

@@ -1,4 +1,4 @@
-"""Real Corosync on the lab's two links, and what it sees of the lab's faults."""
+"""Tests how real Corosync on the lab's two links reacts to the lab's faults."""
 
 import re
 
@@ -12,7 +12,7 @@ def corosync(cluster):
 
 
 def wait_quorum(lab, node, *, quorate, members):
-    """Follow corosync-quorumtool's monitor until it tells this membership; 30 s at most."""
+    """Waits up to 30 s until corosync-quorumtool's monitor reports this membership."""
     watch = lab.popen(node, ["timeout", "30", "stdbuf", "-oL", "corosync-quorumtool", "-m"], stdout=-1)
     told_members = told_quorate = None
     try:

@@ -1,4 +1,4 @@
-"""``down`` leaves nothing behind, however the lab ended."""
+"""Tests that ``down`` leaves nothing behind, however the lab ended."""
 
 import json
 import os
@@ -16,7 +16,7 @@ from kvorum.lab.plan import Plan
 
 
 def traces(directory):
-    """What of a lab under ``directory`` the host has: processes, mounts, groups, loop devices."""
+    """Lists the host's processes, mounts and loop devices that belong to a lab under ``directory``."""
     mark = str(directory)
     found = []
     for process in psutil.process_iter(["pid", "cmdline"]):
@@ -32,7 +32,7 @@ def traces(directory):
 
 
 def host_links():
-    """Names on the host that only a lab could have made; other programs' come and go."""
+    """Returns the host's interfaces and namespaces with lab names. Those of other programs are ignored."""
     names = {p.name for p in Path("/sys/class/net").iterdir()}
     named = {p.name for p in Path("/run/netns").iterdir()} if Path("/run/netns").exists() else set()
     return {name for name in names | named if re.fullmatch(r"sw\d|[np]\d+(-\d)?", name)}
@@ -88,13 +88,13 @@ def test_an_up_that_fails_half_way_leaves_nothing(lab_host, tmp_path):
     assert not list((tmp_path / "lab").iterdir())
 
 
-def test_a_second_up_says_so(clean, make_lab):
+def test_a_second_up_is_refused(clean, make_lab):
     make_lab(Plan(0, 1))
     with pytest.raises(LabError, match="already up"):
         make_lab(Plan(0, 1))
 
 
-def test_the_first_nodes_page_is_on_the_host(clean, make_lab):
+def test_the_first_nodes_page_is_forwarded_to_the_host(clean, make_lab):
     with socket.socket() as free:
         free.bind(("127.0.0.1", 0))
         port = free.getsockname()[1]
@@ -115,7 +115,7 @@ server.accept()[0].sendall(b'page')
 
 
 def test_a_reboot_from_inside_comes_back(clean, make_lab):
-    """Entered all the while: each command ends with its own answer, or with a sentence that says why not."""
+    """Runs commands throughout the reboot. Each must return its result or fail with a clear reason."""
     lab = make_lab(Plan(1))
     lab.exec("n1", ["touch", "/run/before"], check=True)
     lab.exec("n1", ["systemctl", "reboot"], check=True)

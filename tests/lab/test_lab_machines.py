@@ -1,4 +1,4 @@
-"""The lab's own promises, on real machines: what a node is, what exec does, what cut, freeze and power do."""
+"""Tests the lab itself on real machines: the nodes' set-up, exec, cut, freeze, power and network faults."""
 
 import stat
 import subprocess
@@ -16,8 +16,8 @@ def test_exec_passes_input_output_and_exit_status(lab):
     assert (done.stdout, done.stderr, done.returncode) == ("through", "wrong\n", 7)
 
 
-def test_a_command_that_its_machine_stops_and_continues_ends(lab):
-    """As a machine that goes down does to all its processes; who waits for one must not stay stopped."""
+def test_exec_returns_after_its_command_was_stopped_and_continued(lab):
+    """A shutdown sends STOP and CONT to all processes. The waiting exec must not stay stopped."""
     stopped = lab.popen("n1", ["sh", "-c", "echo $$; kill -STOP $$; exit 5"], stdout=subprocess.PIPE)
     try:
         pid = int(stopped.stdout.readline())
@@ -30,13 +30,13 @@ def test_a_command_that_its_machine_stops_and_continues_ends(lab):
         stopped.stdout.close()
 
 
-def test_a_command_that_is_not_there_ends_like_a_shells(lab):
+def test_a_missing_command_exits_with_127(lab):
     done = lab.exec("n1", ["no-such-command"])
     assert done.returncode == 127
     assert "no-such-command" in done.stderr
 
 
-def test_ending_what_entered_a_machine_ends_the_command(lab):
+def test_killing_the_exec_process_ends_the_command(lab):
     for end in (subprocess.Popen.terminate, subprocess.Popen.kill):
         running = lab.popen("n1", ["sh", "-c", "echo $$; exec sleep 300"], stdout=subprocess.PIPE)
         pid = int(running.stdout.readline())
@@ -57,8 +57,8 @@ def test_each_node_is_a_debian_13_of_its_own(lab):
     assert len(seen) == 3
 
 
-def test_nothing_in_a_node_may_set_the_clock_also_not_what_comes_by_exec(lab):
-    """Read from the capability sets; trying it would set the host's clock if this were broken."""
+def test_no_process_in_a_node_may_set_the_clock_even_through_exec(lab):
+    """Reads the capability sets, because a real attempt would set the host's clock if this were broken."""
     for process in ("1", "self"):
         text = lab.exec("n1", ["cat", f"/proc/{process}/status"]).stdout
         for name in ("CapPrm", "CapEff", "CapBnd", "CapAmb", "CapInh"):
@@ -67,9 +67,9 @@ def test_nothing_in_a_node_may_set_the_clock_also_not_what_comes_by_exec(lab):
 
 
 def _destroy(lab, node, dataset):
-    """Destroy a mounted ZFS file system, which zfs-fuse calls busy for a moment after its own unmount.
+    """Destroys a mounted ZFS file system, retrying while zfs-fuse reports it busy after its own unmount.
 
-    When it lets go has no event (docs/design/lab.md); asking takes as long as waiting would.
+    There is no event for the release, and polling is no slower than waiting.
     """
     end = time.monotonic() + 20
     while (done := lab.exec(node, ["zfs", "destroy", "-r", dataset])).returncode:
@@ -125,7 +125,7 @@ def test_a_cut_node_is_off_and_keeps_its_disks(lab):
     assert lab.exec("n2", ["zpool", "list", "-H", "-o", "health", "tank"]).stdout == "ONLINE\n"
 
 
-def test_a_cut_node_takes_leave_of_nobody(lab):
+def test_a_cut_node_does_not_close_its_connections(lab):
     with lab.socket() as ssh:
         ssh.settimeout(10)
         ssh.connect(("198.18.12.2", 22))
@@ -138,7 +138,7 @@ def test_a_cut_node_takes_leave_of_nobody(lab):
     lab.power("n2")
 
 
-def test_a_frozen_node_stands_still_and_goes_on(lab):
+def test_a_frozen_node_runs_nothing_until_it_is_thawed(lab):
     ticking = lab.popen("n3", ["sh", "-c", "while :; do date +%s%N; sleep 0.02; done"], stdout=-1)
     try:
         ticking.stdout.readline()
@@ -161,8 +161,8 @@ def test_a_frozen_node_stands_still_and_goes_on(lab):
         ticking.stdout.close()
 
 
-def test_a_node_freezes_though_a_process_waits_for_a_file_system_of_its_own(lab):
-    """The kernel does not call such a group frozen, and a lab that believed it could not thaw it again."""
+def test_a_node_freezes_while_a_process_waits_for_its_fuse_mount(lab):
+    """The kernel never reports such a group as frozen. A lab that relied on that could not thaw it."""
     store = ["systemctl", "kill", "--kill-whom=main", "pve-cluster"]
     lab.exec("n3", [*store, "--signal=STOP"], check=True)
     waiting = lab.popen("n3", ["cat", "/etc/pve/.members"], stdout=subprocess.PIPE)
@@ -232,14 +232,14 @@ def _received(lab, node):
     return int(values[keys.index("InEchos")])
 
 
-def test_a_loss_of_all_frames_loses_all_and_of_none_none(lab):
+def test_full_loss_drops_all_frames_and_zero_loss_drops_none(lab):
     lab.loss(100)
     assert not _reaches(lab, "n1", "198.18.11.2")
     lab.loss(0)
     assert _reaches(lab, "n1", "198.18.11.2")
 
 
-def test_a_shifted_clock_reaches_a_daemon_of_ours_and_no_one_else(lab):
+def test_a_shifted_clock_affects_only_our_daemons(lab):
     unit = "[Service]\nExecStart=/bin/sh -c 'date +%%s > /run/seen; exec sleep infinity'\n"
     lab.exec("n1", ["tee", "/run/systemd/system/pve-ha-lrm.service"], input=unit, check=True)
     lab.exec("n1", ["systemctl", "daemon-reload"], check=True)

@@ -1,4 +1,4 @@
-"""Nodes go and come again, on real nodes: removed, leaving, dead and back with their old state."""
+"""Tests leaving, removing and rejoining on real nodes, including a dead node that returns with old state."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from kvorum.lab.plan import Plan
 if TYPE_CHECKING:
     from kvorum.lab import Lab
 
-# Keys are random text, in which a name may stand by chance.
+# Key files are excluded, because their random text may contain the name.
 _TRACES = (
     "grep -rIl --exclude-dir=n3 --exclude=removed-nodes.json --exclude='*.key' -w n3 "
     "/etc/pve/corosync.conf /etc/pve/*.cfg /etc/pve/priv /etc/corosync/corosync.conf; "
@@ -34,7 +34,7 @@ def three(make_lab: Callable[[Plan], Lab]) -> Cluster:
 
 
 def nowhere(cluster: Cluster, node: str) -> None:
-    """Wait until nothing of n3 is left in what a node sees of the cluster."""
+    """Waits until a node's view of the cluster has no trace of n3."""
     looped = (
         f'n=0; while left=$({_TRACES}); test -n "$left" && test $n -lt 200; do sleep 0.1; n=$((n+1)); done'
     )
@@ -42,7 +42,7 @@ def nowhere(cluster: Cluster, node: str) -> None:
 
 
 def standalone(cluster: Cluster, node: str) -> None:
-    """Wait until a node is one of its own: writable, with a page, and in no cluster."""
+    """Waits until a node is standalone: writable, serving its page, and in no cluster."""
     cluster.until(node, "touch /etc/pve/alone 2>/dev/null && ! test -e /etc/pve/corosync.conf", 40)
     cluster.until(node, f'python3 -c "{_PAGE}" 2>/dev/null', 20)
     assert cluster.run(node, "systemctl", "is-active", "corosync").stdout.strip() == "inactive"
@@ -105,7 +105,7 @@ def test_a_dead_node_is_removed_and_does_not_disturb_when_it_comes_back(three: C
 
 
 @pytest.mark.timeout(300)
-def test_the_last_two_go_and_the_last_one_keeps_its_files(three: Cluster) -> None:
+def test_all_nodes_leave_and_the_last_one_keeps_its_files(three: Cluster) -> None:
     three.create("n1", 300)
     three.say("n3", "pvecm", "leave")
     three.settled(("n1", "n2"))

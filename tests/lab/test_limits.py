@@ -1,4 +1,4 @@
-"""What only some machines can show (CONTRIBUTING.md, the lab): shown there, else skipped with the reason."""
+"""Tests features that only some hosts support (see CONTRIBUTING.md). Other hosts skip with the reason."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ print(asyncio.run(accelerator.probe("qemu-system-x86_64")).reason)
 """
 
 
-def test_a_guest_runs_on_kvm_where_the_probe_says_that_it_works(cluster: Cluster, guest: Maker) -> None:
+def test_a_guest_runs_on_kvm_if_the_probe_succeeds(cluster: Cluster, guest: Maker) -> None:
     if reason := cluster.say("n1", "/usr/lib/kvorum/bin/python", "-c", _PROBE).strip():
         pytest.skip(reason)
     vmid = guest("n1", "--scsi0", "local:0.01,format=qcow2")

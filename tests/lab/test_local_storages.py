@@ -1,4 +1,4 @@
-"""Storages on btrfs and on ZFS volumes, with Debian's kernel. The lab's nodes only have ZFS in user space."""
+"""Tests storages on btrfs and ZFS volumes with Debian's kernel. The lab's nodes only have user-space ZFS."""
 
 from __future__ import annotations
 
@@ -78,28 +78,31 @@ qemu.kill()
 
 
 @pytest.mark.parametrize("nocow", ["0", "1"])
-def test_a_storage_on_btrfs_keeps_its_word(zfs_kernel: Vm, nocow: str) -> None:
+def test_a_btrfs_storage_passes_the_storage_checks(zfs_kernel: Vm, nocow: str) -> None:
     zfs_kernel.shell(f"mountpoint -q /mnt/btrfs || {{ {BTRFS} }}")
     settings = json.dumps({"path": "/mnt/btrfs", "nocow": nocow})
     assert "done" in zfs_kernel.python(WALK.read_text(), "btrfs", settings)
 
 
 @pytest.mark.parametrize("sparse", ["0", "1"])
-def test_a_storage_of_zfs_volumes_keeps_its_word(zfs_kernel: Vm, sparse: str) -> None:
+def test_a_zfs_volume_storage_passes_the_storage_checks(zfs_kernel: Vm, sparse: str) -> None:
     zfs_kernel.shell(f"zfs list tank/vms >/dev/null 2>&1 || {{ {ZFS} }}")
     settings = json.dumps({"pool": "tank/vms", "sparse": sparse})
     assert "done" in zfs_kernel.python(WALK.read_text(), "zfspool", settings, timeout_s=600)
 
 
 def test_the_firmware_finds_its_variables_on_a_zfs_volume(zfs_kernel: Vm) -> None:
-    """A volume has whole MiB. QEMU maps as much as the block node has, right below the code."""
+    """A volume's size is a multiple of 1 MiB.
+
+    QEMU maps the whole block node right below the firmware code.
+    """
     zfs_kernel.shell(f"zfs list tank/vms >/dev/null 2>&1 || {{ {ZFS} }}")
     shown = zfs_kernel.python(PFLASH)
     assert "00000000ffc00000-00000000ffc83fff (prio 0, romd): system.flash1" in shown, shown
 
 
 def test_a_disk_of_odd_size_is_mirrored_to_a_zfs_volume(zfs_kernel: Vm) -> None:
-    """QEMU refuses a target of another size than the source."""
+    """QEMU refuses a target whose size differs from the source's."""
     zfs_kernel.shell(f"zfs list tank/vms >/dev/null 2>&1 || {{ {ZFS} }}")
     told = zfs_kernel.python(MIRROR)
     assert "BLOCK_JOB_READY" in told and "error" not in told, told

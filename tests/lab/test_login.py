@@ -1,4 +1,4 @@
-"""Root logs in by PAM on any node's port 8006, and one ticket is good on all nodes."""
+"""Tests that root can log in by PAM on any node's port 8006, and that one ticket is valid on all nodes."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def ask(
     body: dict[str, str] | bytes | None = None,
     **headers: str,
 ) -> tuple[int, str, str]:
-    """One request from outside of the nodes: status, reason, body. Bytes are sent as they are."""
+    """Sends one request from outside the nodes, and returns status, reason and body. Bytes are sent as is."""
     context = ssl.create_default_context(cadata=cluster.say("n1", "cat", "/etc/pve/pve-root-ca.pem"))
     connection = http.client.HTTPSConnection(node, 8006, timeout=20, context=context)
     plain = cluster.lab.socket()
@@ -41,21 +41,21 @@ def ask(
 
 
 def log_in(cluster: Cluster, node: str, password: str) -> tuple[int, str, str]:
-    """As the page does."""
+    """Logs in as root, as the page does."""
     return ask(
         cluster, node, "POST", "/api2/json/access/ticket", {"username": "root@pam", "password": password}
     )
 
 
 @pytest.mark.parametrize("node", NODES)
-def test_one_ticket_is_good_on_every_node(cluster: Cluster, node: str) -> None:
+def test_one_ticket_is_valid_on_every_node(cluster: Cluster, node: str) -> None:
     status, _, body = log_in(cluster, node, cluster.lab.password)
     assert status == 200
     data = json.loads(body)["data"]
     assert data["username"] == "root@pam"
     cookie = f"PVEAuthCookie={urllib.parse.quote(data['ticket'], safe='')}"
     for other in NODES:
-        for about in NODES:  # the answer of `about`, by way of `other`
+        for about in NODES:  # ask `other` for the status of `about`
             path = f"/api2/json/nodes/{about}/status"
             status, reason, body = ask(cluster, other, "GET", path, Cookie=cookie)
             assert status == 200, (other, about, reason)
@@ -68,7 +68,7 @@ def test_one_ticket_is_good_on_every_node(cluster: Cluster, node: str) -> None:
 
 
 @pytest.mark.parametrize("node", ["n1", "n3"])
-def test_a_wrong_password_gives_the_sentence_and_nothing_else(cluster: Cluster, node: str) -> None:
+def test_a_wrong_password_gives_only_a_generic_error(cluster: Cluster, node: str) -> None:
     status, reason, body = log_in(cluster, node, "wrong")
     assert (status, reason) == (401, "authentication failure")
     assert "ticket" not in body

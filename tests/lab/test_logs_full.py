@@ -1,4 +1,4 @@
-"""A full log folder stops no work on a node, and the answers are true."""
+"""Tests that a node keeps working and reports correct results when its log folder is full."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ LOGS = "/var/log/pve"
 
 @pytest.fixture
 def full_logs(cluster: Cluster) -> Iterator[Cluster]:
-    """n1's log folder is a full file system of its own, also for a daemon that starts then."""
+    """Puts n1's log folder on a separate, full file system, with pvedaemon restarted to use it."""
     cluster.say("n1", "mount", "-t", "tmpfs", "-o", "size=1m", "tmpfs", LOGS)
     cluster.say("n1", "systemctl", "restart", "pvedaemon")
     cluster.settled()

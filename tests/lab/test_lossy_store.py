@@ -1,4 +1,4 @@
-"""A power cut takes nothing that was acknowledged, and the lab would show it if it did."""
+"""Tests that a power cut loses no acknowledged write, and that the lab would detect such a loss."""
 
 import pytest
 
@@ -47,7 +47,7 @@ def node(make_lab):
 
 
 def written_and_cut(lab) -> list[str]:
-    """Write, pull the plug as soon as the last write is acknowledged, boot again, read."""
+    """Writes, cuts the power right after the last acknowledgement, boots, and returns what is left."""
     done = lab.exec("n1", ["python3", "-c", WRITE], check=True)
     lab.cut("n1")
     assert done.stdout.split() == [str(number) for number in range(20)]
@@ -55,7 +55,7 @@ def written_and_cut(lab) -> list[str]:
     return lab.exec("n1", ["python3", "-c", READ], check=True, timeout_s=60).stdout.splitlines()
 
 
-def test_what_was_acknowledged_survives_a_power_cut(node):
+def test_acknowledged_writes_survive_a_power_cut(node):
     assert written_and_cut(node) == [f"value {number}" for number in range(20)]
 
 

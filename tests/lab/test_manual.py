@@ -1,7 +1,7 @@
-"""The manual's commands do what it says, on real nodes: those whose prompt names a node, page after page.
+"""Runs the manual's commands on real nodes, page by page. Only commands whose prompt names a node run.
 
-A reader begins with three fresh nodes and types what stands there. Output that a page shows has to come, too;
-``…`` stands for anything.
+The test starts with three fresh nodes, like a reader. The output that a page shows must appear too; ``…``
+matches anything.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ ORDER = (
     "backup",
     "ha",
 )
-"""The pages in the order in which one builds on the other."""
+"""The pages in order; each builds on the previous ones."""
 
 _ADDRESSES = {"192.0.2.": "198.18.10.", "198.51.100.": "198.18.11."}
 """The networks of the manual (RFC 5737) and those of the lab."""
@@ -61,7 +61,7 @@ fi
 qm create 100 --memory 64 --scsi0 shared:1
 """,
 }
-"""What a reader has on n1 before a page, beside what the pages before it made."""
+"""Scripts that set up on n1 what a page assumes and the previous pages did not create."""
 
 _DAEMON_IS_NEW = (
     "test $(systemctl show -P ActiveEnterTimestamp --timestamp=unix pvedaemon | tr -d @) "
@@ -99,7 +99,7 @@ def test_each_page_with_commands_to_run_is_run() -> None:
 
 @pytest.mark.skipif("KVORUM_SOAK" not in os.environ, reason="runs with KVORUM_SOAK=1")
 @pytest.mark.parametrize("name", ORDER)
-def test_a_pages_commands_work_as_they_stand_there(nodes: Cluster, name: str) -> None:
+def test_a_pages_commands_work_as_written(nodes: Cluster, name: str) -> None:
     nodes.say("n1", "sh", "-ec", _PREPARED.get(name, ""))
     for shown in commands(ROOT / f"docs/{name}.md"):
         if shown.node:
@@ -111,7 +111,7 @@ def _run(nodes: Cluster, shown: Shown) -> None:
     for written, real in _ADDRESSES.items():
         command = command.replace(written, real)
     machine = shown.node
-    if machine == "n4":  # the manual renames n3, whose daemon starts anew a moment later
+    if machine == "n4":  # the manual renames n3, whose daemon restarts a moment later
         machine = "n3"
         nodes.until(machine, _DAEMON_IS_NEW)
     nodes.until(
@@ -124,7 +124,7 @@ def _run(nodes: Cluster, shown: Shown) -> None:
 
 
 def _missing(expected: Iterable[str], printed: Iterable[str]) -> str:
-    """The first line that did not come after those before it; empty: all came."""
+    """Returns the first expected line that was not printed in order, or an empty string."""
     rest = iter(printed)
     for line in expected:
         pattern = re.escape(line.strip()).replace("…", ".*")

@@ -1,4 +1,4 @@
-"""A guest moves between real nodes; what stands against it leaves it running here and nothing there."""
+"""Tests migration between real nodes. A failed one must leave the guest running and the target clean."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ GUEST_OS = ("--memory", "256", "--serial0", "socket", "--net0", "virtio,bridge=v
 
 @pytest.fixture
 def move(cluster: Cluster) -> Callable[..., str]:
-    """Migrates while the guest runs, and must succeed."""
+    """Returns a function that live-migrates a guest and checks the result."""
 
     def migrated(source: str, vmid: int, target: str, *options: str) -> str:
         pid = cluster.pid(source, vmid)
@@ -40,14 +40,14 @@ def move(cluster: Cluster) -> Callable[..., str]:
 
 
 def qmp_status(cluster: Cluster, node: str, vmid: int) -> object:
-    """What QEMU says of its guest."""
+    """Returns the guest's run state according to QEMU."""
     shown = cluster.get(node, f"/nodes/{node}/qemu/{vmid}/status/current")
     assert isinstance(shown, dict)
     return shown["qmpstatus"]
 
 
 def stays(cluster: Cluster, vmid: int, pid: int, target: str, *, source: str = "n1") -> None:
-    """The guest runs at the source by the same process, unlocked, and nothing of it is at the target."""
+    """Asserts that the same process runs the unlocked guest at the source, and that the target is clean."""
     assert cluster.lives(source, pid)
     assert cluster.owner(vmid) == [source]
     assert qmp_status(cluster, source, vmid) == "running"
@@ -56,7 +56,7 @@ def stays(cluster: Cluster, vmid: int, pid: int, target: str, *, source: str = "
 
 
 def fill(cluster: Cluster, vmid: int, mib: int = 64) -> None:
-    """Give the guest's local disk content, so that copying it takes its time."""
+    """Fills the guest's local disk, so that copying it takes a while."""
     disk = f"/var/lib/vz/images/{vmid}/vm-{vmid}-disk-0.qcow2"
     cluster.say("n1", "qemu-io", "-f", "qcow2", "-c", f"write -P 7 0 {mib}M", disk)
 
@@ -69,7 +69,7 @@ def peers(cluster: Cluster, node: str, pid: int) -> set[str]:
 
 @contextmanager
 def second_network(cluster: Cluster) -> Iterator[None]:
-    """The cluster's option says that migrations take link 1's network."""
+    """Sets the cluster's migration network to that of link 1 during the block."""
     cluster.say("n1", "pvesh", "set", "/cluster/options", "--migration", "secure,network=198.18.11.0/24")
     yield
     cluster.say("n1", "pvesh", "set", "/cluster/options", "--delete", "migration")
@@ -83,7 +83,7 @@ def test_there_and_back_on_a_shared_disk(cluster: Cluster, guest: Maker, move: C
         assert cluster.traces(source, vmid) == []
 
 
-def test_a_local_disk_goes_along_only_when_asked(
+def test_a_local_disk_is_migrated_only_when_asked(
     cluster: Cluster, guest: Maker, move: Callable[..., str]
 ) -> None:
     vmid = guest("n1", "--scsi0", "local:0.0625,format=qcow2", "--scsi1", f"{SHARED}:0.01")
@@ -150,7 +150,7 @@ def not_mounted(cluster: Cluster, vmid: int) -> tuple[str, ...]:
 
 
 @pytest.mark.parametrize("lack", [no_bridge, no_room, no_storage, not_mounted], ids=lambda f: f.__name__)
-def test_a_target_that_lacks_something_says_so_and_keeps_nothing(
+def test_a_target_that_lacks_a_resource_reports_it_and_keeps_nothing(
     cluster: Cluster, guest: Maker, lack: Callable[[Cluster, int], tuple[str, ...]]
 ) -> None:
     vmid = guest("n1", "--scsi0", "local:0.01,format=qcow2")
@@ -166,7 +166,7 @@ def test_a_target_that_lacks_something_says_so_and_keeps_nothing(
         cluster.run("n1", "qm", "stop", str(vmid))
         cluster.run("n1", "ip", "link", "del", "vmbr78")
         if lack is not_mounted:
-            cluster.lab.cut("n2")  # a mount of the lab's own: only a boot brings it back
+            cluster.lab.cut("n2")  # only a boot restores the lab's mount
             cluster.lab.power("n2")
 
 
@@ -187,7 +187,7 @@ def test_a_target_that_is_off_is_refused_at_once(cluster: Cluster, guest: Maker)
 @pytest.mark.parametrize(
     ("phase", "rate"), [("disks: transferred", "1024"), ("migration active", "2048")], ids=["disks", "memory"]
 )
-def test_a_target_that_dies_in_the_middle_leaves_it_running_here(
+def test_the_guest_stays_at_the_source_when_the_target_dies_midway(
     cluster: Cluster, guest: Maker, phase: str, rate: str
 ) -> None:
     local = phase.startswith("disks")
@@ -230,8 +230,8 @@ def test_a_target_that_dies_in_the_middle_leaves_it_running_here(
         wait_count(cluster, "n2", vmid)
 
 
-def test_a_guest_that_writes_goes_on_when_the_target_loses_power(cluster: Cluster, guest: Maker) -> None:
-    """Once the disks are in step each write waits for the target, which says nothing any more."""
+def test_a_writing_guest_continues_when_the_target_loses_power(cluster: Cluster, guest: Maker) -> None:
+    """Once the disks are in sync, each write waits for the target, which no longer answers."""
     vmid = guest("n1", *GUEST_OS, "--virtio1", "local:0.0157,format=raw")
     boot(cluster, vmid)
     command = ("qm", "migrate", str(vmid), "n2", "--online", "1", "--with-local-disks", "1")
@@ -256,7 +256,7 @@ def last_write(cluster: Cluster, vmid: int) -> float:
 
 
 def boot(cluster: Cluster, vmid: int) -> None:
-    """Start a guest from the test image, and wait until it counts: its memory is full of something then."""
+    """Starts a guest from the test image and waits until it counts, so that its memory has content."""
     shutil.copyfile(build(), cluster.lab.places.shared / "pulse.qcow2")
     target = ("--format", "qcow2", "--target-disk", "virtio0")
     cluster.say("n1", "qm", "importdisk", str(vmid), "/mnt/shared/pulse.qcow2", SHARED, *target)
@@ -266,7 +266,7 @@ def boot(cluster: Cluster, vmid: int) -> None:
 
 
 def wait_count(cluster: Cluster, node: str, vmid: int) -> int:
-    """The next number that the guest says on its serial console; two minutes at most."""
+    """Returns the next counter value on the guest's serial console. Waits up to two minutes."""
     script = f"""
 import re, socket
 text = b""
@@ -287,7 +287,7 @@ print(int(found[1]))
 def test_a_daemon_killed_in_the_middle_costs_at_most_the_migration(
     cluster: Cluster, guest: Maker, unit: str, where: str
 ) -> None:
-    """The guest runs on one side, whole; nothing of it is at the other; and it can be moved again."""
+    """The guest runs intact on one node, leaves nothing on the other, and can be migrated again."""
     vmid = guest("n1", "--scsi0", "local:0.0625,format=qcow2")
     fill(cluster, vmid)
     cluster.say("n1", "qm", "start", str(vmid))
@@ -313,8 +313,10 @@ def test_a_daemon_killed_in_the_middle_costs_at_most_the_migration(
         assert cluster.traces("n1", vmid) == []
 
 
-def test_what_is_not_the_guests_stays_and_what_waits_goes_along(cluster: Cluster, guest: Maker) -> None:
-    """A volume of the Kubernetes CSI plugin's, a pending cloud-init drive, and a file in its way."""
+def test_a_foreign_volume_stays_and_a_pending_cloud_init_drive_migrates(
+    cluster: Cluster, guest: Maker
+) -> None:
+    """Covers a Kubernetes CSI volume, a pending cloud-init drive, and a file of that name at the target."""
     vmid = guest("n1", "--scsihw", "virtio-scsi-single")
     foreign, drive = "9998/vm-9998-pvc-bb.raw", f"{vmid}/vm-{vmid}-cloudinit.raw"
     images = "/var/lib/vz/images"
@@ -343,8 +345,8 @@ def test_what_is_not_the_guests_stays_and_what_waits_goes_along(cluster: Cluster
         cluster.run("n1", "pvesm", "free", f"local:{foreign}")
 
 
-def test_a_disk_with_a_change_that_waits_is_resized_and_moved(cluster: Cluster, guest: Maker) -> None:
-    """The drive that cloud-init reads is named as Proxmox VE names it."""
+def test_a_disk_with_a_pending_change_is_resized_and_moved(cluster: Cluster, guest: Maker) -> None:
+    """The cloud-init drive has the name that Proxmox VE would give it."""
     vmid = guest("n1", "--scsihw", "virtio-scsi-single", "--scsi1", "local:0.01,format=qcow2")
     drive = f"local:{vmid}/vm-{vmid}-cloudinit.qcow2"
     cluster.say("n1", "sh", "-c", f"echo 'ide2: {drive},media=cdrom' >> /etc/pve/qemu-server/{vmid}.conf")

@@ -1,4 +1,4 @@
-"""Disks go to other storages while their guest runs, to other guests, and are found again: for real."""
+"""Tests moving disks to other storages and guests, and finding unreferenced volumes, on real nodes."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def path_of(volume: str) -> str:
-    """Where a volume is."""
+    """Returns a volume's path."""
     storage, _, name = volume.partition(":")
     return {
         "local": f"/var/lib/vz/images/{name}",
@@ -54,7 +54,7 @@ def named(cluster: Cluster, vmid: int) -> set[str]:
 
 
 def fill(cluster: Cluster, vmid: int, mib: int) -> str:
-    """Random data at the beginning of the guest's disk on ``local``; their checksum."""
+    """Writes random data to the start of the guest's disk on ``local``. Returns the disk's checksum."""
     path = f"/var/lib/vz/images/{vmid}/vm-{vmid}-disk-0.raw"
     script = f"dd if=/dev/urandom of={path} bs=1M count={mib} conv=notrunc status=none; sha256sum <{path}"
     return cluster.say("n1", "sh", "-c", script)
@@ -64,7 +64,7 @@ def checksum(cluster: Cluster, volume: str) -> str:
     return cluster.say("n1", "sh", "-c", f"sha256sum < {path_of(volume)}")
 
 
-def test_a_running_guest_s_disk_goes_through_all_kinds(moves: Cluster, guest: Maker) -> None:
+def test_a_running_guests_disk_moves_through_all_storage_kinds(moves: Cluster, guest: Maker) -> None:
     vmid = guest("n1", "--scsihw", "virtio-scsi-single", "--scsi0", "local:0.02,iothread=1")
     before = fill(moves, vmid, 8)
     moves.say("n1", "qm", "start", str(vmid))
@@ -109,7 +109,7 @@ def test_a_target_that_gets_full_in_the_middle_leaves_the_guest_running(moves: C
     assert checksum(moves, f"bt:{vmid}/vm-{vmid}-disk-0.raw") == before
 
 
-def test_killed_or_stopped_in_the_middle_the_guest_is_whole_and_nothing_stays(
+def test_a_killed_or_cancelled_move_leaves_the_guest_intact_and_no_leftovers(
     moves: Cluster, guest: Maker
 ) -> None:
     vmid = guest("n1", "--scsihw", "virtio-scsi-pci", "--scsi0", "local:0.03")
@@ -136,9 +136,7 @@ def test_killed_or_stopped_in_the_middle_the_guest_is_whole_and_nothing_stays(
     assert volumes(moves, vmid) == named(moves, vmid) == {f"zp:vm-{vmid}-disk-0"}
 
 
-def test_a_disk_is_given_to_another_guest_and_what_nobody_names_is_found(
-    moves: Cluster, guest: Maker
-) -> None:
+def test_a_disk_is_reassigned_and_unreferenced_volumes_are_found(moves: Cluster, guest: Maker) -> None:
     one = guest("n1", "--scsi0", "zp:0.01", "--scsi1", "bt:0.01")
     other = guest("n1", "--scsi0", "zp:0.01")
     for key in ("scsi0", "scsi1"):

@@ -1,11 +1,11 @@
-"""What real nodes tell of themselves, whichever node is asked."""
+"""Tests the network and storage details that real nodes report about each other."""
 
 from __future__ import annotations
 
 from lab_cluster import NODES, SHARED, Cluster
 
 
-def test_another_nodes_bridge_is_told_with_its_port_and_address(cluster: Cluster) -> None:
+def test_another_nodes_bridge_is_listed_with_its_port_and_address(cluster: Cluster) -> None:
     rows = cluster.get("n1", "/nodes/n3/network")
     assert isinstance(rows, list)
     found = {row["iface"]: row for row in rows}
@@ -24,7 +24,7 @@ sys.exit(not told.issuperset(sys.argv[1:]))
 """
 
 
-def test_all_nodes_storages_are_listed_with_their_room(cluster: Cluster) -> None:
+def test_all_nodes_storages_are_listed_with_their_usage(cluster: Cluster) -> None:
     wanted = [f"storage/{node}/{name}" for node in NODES for name in ("local", SHARED)]
     asked = "pvesh get /cluster/resources --type storage --output-format json"
     for node in NODES:

@@ -1,6 +1,6 @@
-"""A node's network is changed through the API, and comes back by itself when the change cuts the node off.
+"""Tests network changes through the API, and the automatic rollback of a change that cuts the node off.
 
-A lab of its own: n1 and n2 with Debian's ifupdown2 on n1. The tests build upon one another in their order.
+Uses its own lab: n1 and n2, with Debian's ifupdown2 on n1. The tests depend on their order.
 """
 
 from __future__ import annotations
@@ -50,16 +50,16 @@ iface vmbr0 inet static
 """
 FILE = "/etc/network/interfaces"
 BRIDGE = "198.18.12.1"
-"""Where the client of these tests reaches n1: an address of vmbr0, which is no link of the cluster."""
+"""The address at which the test client reaches n1. It belongs to vmbr0 and is not a cluster link."""
 SOAK = bool(os.environ.get("KVORUM_SOAK"))
 REVERT_S = 10
 APPLY_MS = 90_000
 DONE = ("OK", "WARNINGS: 1")
-"""ifupdown2 complains of what a container lacks, and ends with 1; of no interface."""
+"""In a container, ifupdown2 exits with 1 because of missing features, not because of an interface."""
 
 
 class Client:
-    """Root at the API, over the network, at one address of n1."""
+    """An API client that is logged in as root at one address of n1."""
 
     def __init__(self, cluster: Cluster, at: str = BRIDGE) -> None:
         self._cluster, self._at, self._headers = cluster, at, dict[str, str]()
@@ -71,7 +71,7 @@ class Client:
         self._headers = {"Cookie": cookie, "CSRFPreventionToken": data["CSRFPreventionToken"]}
 
     def ask(self, verb: str, path: str, body: dict[str, str] | None = None, timeout_s: float = 20.0) -> Any:
-        """The data of the answer; raises ``OSError`` when n1 is not reachable."""
+        """Returns the answer's data. Raises ``OSError`` if n1 is unreachable."""
         with self._cluster.lab.socket() as plain:
             plain.settimeout(timeout_s)
             plain.connect((self._at, 8006))
@@ -87,8 +87,10 @@ class Client:
             return json.loads(text)["data"]
 
     def apply(self) -> tuple[str, int]:
-        """Apply what is pending as known clients do: ask for the task until it ends. Its end, and how often
-        n1 was not reachable meanwhile."""
+        """Applies the pending changes and polls the task, as common clients do.
+
+        Returns the task's exit status and the number of polls that did not reach n1.
+        """
         upid = self.ask("PUT", "/nodes/n1/network", {"revert-after": str(REVERT_S)})
         silent, until = 0, time.monotonic() + 60
         while time.monotonic() < until:
@@ -121,7 +123,7 @@ def pair(make_module_lab: Callable[[Plan], Lab]) -> Cluster:
     return cluster
 
 
-def test_a_bridge_made_through_the_api_is_there_once_the_client_was_heard(pair: Cluster) -> None:
+def test_a_bridge_is_created_and_removed_through_the_api(pair: Cluster) -> None:
     client = Client(pair)
     new = {"iface": "vmbr9", "type": "bridge", "cidr": "198.18.99.1/24", "autostart": "1"}
     client.ask("POST", "/nodes/n1/network", new)
@@ -136,7 +138,7 @@ def test_a_bridge_made_through_the_api_is_there_once_the_client_was_heard(pair: 
     assert configured(pair) == INTERFACES
 
 
-def test_a_bridge_is_made_applied_and_its_removal_taken_back_by_clicks(pair: Cluster) -> None:
+def test_the_page_creates_a_bridge_and_reverts_its_pending_removal(pair: Cluster) -> None:
     with signed_in(pair.lab, "n1") as page:
         page.goto(re.sub(r"#.*", "", page.url) + "#/node/n1/network")
         main, dialog = page.locator("#main"), page.get_by_role("dialog")
@@ -172,7 +174,7 @@ def test_a_bridge_is_made_applied_and_its_removal_taken_back_by_clicks(pair: Clu
     pair.say("n1", "sh", "-c", f"cat >{FILE} && ip link delete vmbr1", input=INTERFACES)
 
 
-def test_an_address_that_cuts_the_client_off_goes_and_the_old_one_returns(pair: Cluster) -> None:
+def test_an_address_that_cuts_the_client_off_is_rolled_back(pair: Cluster) -> None:
     client = Client(pair)
     client.ask("PUT", "/nodes/n1/network/vmbr0", {"type": "bridge", "cidr": "198.18.77.1/24"})
     end, silent = client.apply()
@@ -183,7 +185,7 @@ def test_an_address_that_cuts_the_client_off_goes_and_the_old_one_returns(pair: 
     client.ask("DELETE", "/nodes/n1/network")
 
 
-def test_a_node_that_loses_the_others_takes_its_links_back(pair: Cluster) -> None:
+def test_a_change_that_cuts_the_cluster_links_is_rolled_back(pair: Cluster) -> None:
     pair.say("n1", "pvecm", "create", "walk", *_links(pair.lab, "n1"))
     join(pair, "n2", address(pair.lab, "n1", 0))
     pair.settled(("n1", "n2"))
@@ -203,9 +205,7 @@ def test_a_node_that_loses_the_others_takes_its_links_back(pair: Cluster) -> Non
         pytest.param("power is cut", marks=pytest.mark.skipif(not SOAK, reason="CI has no room for all")),
     ],
 )
-def test_what_breaks_off_before_it_is_known_to_work_is_undone_at_the_next_start(
-    pair: Cluster, end: str
-) -> None:
+def test_an_interrupted_unconfirmed_change_is_undone_at_the_next_start(pair: Cluster, end: str) -> None:
     pair.say("n1", "pvesh", "set", "/nodes/n1/network/vmbr0", "--type", "bridge", "--cidr", "198.18.77.1/24")
     with pair.following("n1", "pvesh", "set", "/nodes/n1/network"):
         pair.until("n1", "ip -4 address show vmbr0 | grep -q 198.18.77.1")
@@ -240,7 +240,7 @@ def test_a_guest_with_a_tag_does_not_start_on_a_kernel_without_vlans(pair: Clust
     pair.say("n2", "qm", "destroy", "8700")
 
 
-def test_a_card_has_its_queues_and_its_rate_plugged_too(pair: Cluster) -> None:
+def test_queues_and_rate_also_apply_to_a_hot_plugged_card(pair: Cluster) -> None:
     pair.create("n2", 8701, "--net0", "virtio,bridge=vmbr0,queues=2,rate=1.5")
     pair.say("n2", "qm", "start", "8701")
     pair.say("n2", "qm", "set", "8701", "--net1", "virtio,bridge=vmbr0,queues=4,rate=2,link_down=1")

@@ -1,4 +1,4 @@
-"""Nodes notify a web server of what happens in the cluster, once."""
+"""Tests that the nodes send each notification to a webhook exactly once."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from lab_cluster import Cluster, Maker, address
 
 PORT = 9099
 TOLD_S = 60.0
-"""The nodes look at their storages every 30 s."""
+"""The nodes check their storages every 30 s."""
 _SERVER = """
 import http.server, pathlib, sys
 class Hook(http.server.BaseHTTPRequestHandler):
@@ -44,7 +44,7 @@ def target(cluster: Cluster) -> Iterator[str]:
 
 
 def told(cluster: Cluster, kind: str) -> list[dict[str, str]]:
-    """What the server was told of one type, when at least one has come."""
+    """Waits for at least one notification of this type, and returns all of them."""
     deadline = time.monotonic() + TOLD_S
     while True:
         lines = cluster.say("n1", "cat", "/run/told").splitlines()
@@ -54,7 +54,9 @@ def told(cluster: Cluster, kind: str) -> list[dict[str, str]]:
         time.sleep(0.5)
 
 
-def test_a_full_storage_and_a_backup_are_told_once(cluster: Cluster, guest: Maker, target: str) -> None:
+def test_a_full_storage_and_a_backup_each_send_one_notification(
+    cluster: Cluster, guest: Maker, target: str
+) -> None:
     say = cluster.say
     say("n2", "mkdir", "/mnt/small")
     say("n2", "mount", "-t", "tmpfs", "-o", "size=10m", "tmpfs", "/mnt/small")

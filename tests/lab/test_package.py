@@ -1,4 +1,4 @@
-"""The built package: what is in it, and how it comes and goes in a Debian 13 without systemd running."""
+"""Tests the built package's contents, and its installation and removal in a Debian 13 chroot."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def content(deb: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 def machine(lab_host: None, deb: Path, tmp_path: Path) -> Iterator[Path]:
-    """A throw-away Debian 13 that has what the package depends on: what is written goes beside the cached."""
+    """A throw-away Debian 13 with the package's dependencies, as an overlay on the cached root."""
     base = cached_root("node", [*plan.PACKAGES, *dependencies(deb)], offered=plan.OFFERED)
     root, written, work = (tmp_path / name for name in ("root", "written", "work"))
     for folder in (root, written, work):
@@ -53,7 +53,7 @@ def machine(lab_host: None, deb: Path, tmp_path: Path) -> Iterator[Path]:
         shutil.rmtree(folder)
 
 
-def test_nothing_of_the_builder_is_in_it(content: Path) -> None:
+def test_the_package_has_no_trace_of_the_build_machine(content: Path) -> None:
     telling = builder_traces.all_of(REPOSITORY)
     secret = re.compile(b"|".join(re.escape(text.encode()) for text in telling))
     files = [path for path in content.rglob("*") if path.is_file() and not path.is_symlink()]
@@ -67,7 +67,7 @@ def test_nothing_of_the_builder_is_in_it(content: Path) -> None:
     assert [path for path in files if path.suffix in (".pem", ".crt")] == []
 
 
-def test_the_page_and_the_completions_are_in_it(content: Path) -> None:
+def test_the_package_has_the_page_and_the_completions(content: Path) -> None:
     page = next(content.glob("usr/lib/kvorum/lib/python3.*/site-packages/kvorum/server/page"))
     shown = (page / "index.html").read_text()
     assert all((page / asset).is_file() for asset in re.findall(r'(?:src|href)="\./?([^"]+)"', shown))
@@ -80,12 +80,12 @@ def test_the_page_and_the_completions_are_in_it(content: Path) -> None:
 
 
 def test_two_builds_are_equal(tmp_path: Path) -> None:
-    """They are not compressed: xz takes longer than all else, and makes the same of the same."""
+    """The builds are uncompressed, because xz is deterministic and takes longer than all other steps."""
     build = (
         "import sys; from pathlib import Path; sys.path.insert(0, 'packaging'); "
         "import os, build_deb; os.umask(int(sys.argv[2], 8)); build_deb.build(Path(sys.argv[1]), ['-Znone'])"
     )
-    epoch = {"SOURCE_DATE_EPOCH": "1700000000"}  # else a commit made meanwhile were a difference
+    epoch = {"SOURCE_DATE_EPOCH": "1700000000"}  # otherwise a commit during the test would change it
     builds = [
         subprocess.Popen(
             [sys.executable, "-c", build, tmp_path / name, mask], cwd=REPOSITORY, env=os.environ | epoch
@@ -97,7 +97,7 @@ def test_two_builds_are_equal(tmp_path: Path) -> None:
     assert hashlib.sha256(one).hexdigest() == hashlib.sha256(two).hexdigest()
 
 
-def test_compiled_modules_lie_in_the_environment_only(content: Path) -> None:
+def test_compiled_modules_are_only_in_the_virtual_environment(content: Path) -> None:
     home = content / "usr/lib/kvorum"
     assert [path for path in content.rglob("__pycache__") if home not in path.parents] == []
     assert list(home.rglob("kvorum/core/__pycache__/paths.*.pyc"))
@@ -136,7 +136,7 @@ def test_install_remove_purge(machine: Path) -> None:
     assert not (machine / "etc/pam.d/kvorum").exists()
 
 
-def test_an_admins_corosync_configuration_is_left_alone_and_named(machine: Path) -> None:
+def test_an_admins_corosync_configuration_is_left_alone_and_reported(machine: Path) -> None:
     own = machine / "etc/corosync/corosync.conf"
     own.write_text("totem { version: 2 }\n")
     said = in_root(machine, ["dpkg", "--install", "/kvorum.deb"], "install")
@@ -150,7 +150,7 @@ SERVICES = ["pve-cluster.service", "pvedaemon.service", "pveproxy.service", "spi
 
 @pytest.fixture
 def asked(machine: Path) -> Path:
-    """What the package's scripts ask of systemd, a line each, in a machine that seems to be booted."""
+    """Makes the machine look booted. Returns the file that logs the package scripts' calls to systemd."""
     (machine / "run/systemd/system").mkdir(parents=True)
     for name in ("deb-systemd-invoke", "systemctl", "systemd-tmpfiles"):
         program = machine / "usr/bin" / name
@@ -162,13 +162,13 @@ def asked(machine: Path) -> Path:
 
 
 def begun(asked: Path) -> list[str]:
-    """The units that were begun, in order."""
+    """Returns the units started since the last call, in order."""
     lines = [line.split() for line in asked.read_text().splitlines()]
     asked.write_text("")
     return [words[2] for words in lines if words[:2] == ["deb-systemd-invoke", "start"]]
 
 
-def test_the_first_installation_ends_with_the_address(machine: Path, asked: Path) -> None:
+def test_the_first_installation_prints_the_pages_address(machine: Path, asked: Path) -> None:
     (machine / "dev/fuse").touch()
     said = in_root(machine, ["dpkg", "--install", "/kvorum.deb"], "install")
     assert re.search(r"open https://\S+:8006 and log in as root", said)
@@ -187,9 +187,7 @@ def test_without_fuse_nothing_is_started_and_one_sentence_says_why(machine: Path
 
 
 @pytest.mark.parametrize("broken_off", ["abort-remove", "abort-deconfigure", "abort-upgrade"])
-def test_a_removal_that_is_broken_off_starts_the_daemons_again(
-    machine: Path, asked: Path, broken_off: str
-) -> None:
+def test_an_aborted_removal_starts_the_daemons_again(machine: Path, asked: Path, broken_off: str) -> None:
     (machine / "dev/fuse").touch()
     in_root(machine, ["dpkg", "--install", "/kvorum.deb"], "install")
     begun(asked)
@@ -197,7 +195,7 @@ def test_a_removal_that_is_broken_off_starts_the_daemons_again(
     assert begun(asked) == SERVICES
 
 
-def test_a_purged_server_that_still_votes_is_named(machine: Path) -> None:
+def test_purge_warns_if_the_server_still_votes_in_a_cluster(machine: Path) -> None:
     in_root(machine, ["dpkg", "--install", "/kvorum.deb"], "install")
     nodes = "".join(f"  node {{\n    nodeid: {number}\n  }}\n" for number in (1, 2))
     (machine / "etc/corosync/corosync.conf").write_text(
@@ -217,6 +215,6 @@ def test_every_command_has_a_man_page(content: Path) -> None:
 
 
 @pytest.mark.skipif(not shutil.which("lintian"), reason="no lintian here")
-def test_lintian_has_nothing_to_say(deb: Path) -> None:
+def test_lintian_reports_no_errors_or_warnings(deb: Path) -> None:
     done = subprocess.run(["lintian", "--fail-on", "error,warning", deb], capture_output=True, text=True)
     assert done.returncode == 0, done.stdout

@@ -1,4 +1,4 @@
-"""The page of real nodes in a real browser: what an admin sees and clicks."""
+"""Tests the page of real nodes in a real browser."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from lab_cluster import NODES, SHARED, Cluster, Maker
 from playwright.sync_api import Browser, BrowserContext, Page, expect, sync_playwright
 
 TOLD_MS = 2000
-"""How soon a page shows what has happened anywhere in the cluster."""
+"""The time within which a page must show a change from anywhere in the cluster."""
 
 OpenPage = Callable[[str], Page]
 
@@ -56,7 +56,7 @@ def admin(browser: Browser, pages: dict[str, str], formed: Cluster) -> Iterator[
 
 @pytest.fixture
 def open_page(admin: BrowserContext, pages: dict[str, str], cluster: Cluster) -> Iterator[OpenPage]:
-    """Opens a node's page, logged in; in the end the page itself must have broken nothing."""
+    """Opens a node's page, logged in. Fails at the end if there was a script error or a CSP violation."""
     complaints: list[str] = []
     opened = []
 
@@ -89,7 +89,7 @@ def confirm(page: Page, name: str) -> None:
 
 
 def state(page: Page, word: str, node: str) -> None:
-    """Wait until the guest's head says how and where it is."""
+    """Waits until the guest's header shows this state and node."""
     expect(page.locator(".kv-head .kv-state")).to_have_text(word)
     expect(page.locator(".kv-head")).to_contain_text(f"on {node}")
 
@@ -99,7 +99,7 @@ def test_every_nodes_page_shows_all_nodes_with_one_login(open_page: OpenPage) ->
         page = open_page(node)
         for name in NODES:
             link = page.locator(f"a[href='#/node/{name}']")
-            row = page.get_by_role("row").filter(has=link).first  # others say what happens if it fails
+            row = page.get_by_role("row").filter(has=link).first  # later rows cover the node's failure
             expect(row).to_contain_text("online")
             expect(row).to_contain_text(re.compile(r"% of \d+ CPU"))
         expect(page.get_by_role("region", name="Quorum")).to_contain_text("You can lose any one node")
@@ -137,7 +137,7 @@ def test_a_guest_is_started_and_migrated_by_clicks(
     expect(other.get_by_role("log")).to_contain_text("TASK OK")
 
 
-def test_what_a_command_does_on_another_node_is_told_to_the_page(
+def test_a_change_on_another_node_is_pushed_to_the_page(
     open_page: OpenPage, guest: Maker, cluster: Cluster
 ) -> None:
     vmid = guest("n2", "--name", "told")
@@ -183,7 +183,7 @@ def test_a_running_task_is_stopped_by_a_click(open_page: OpenPage, guest: Maker)
     state(page, "running", "n2")
 
 
-def test_a_node_cut_off_says_that_it_has_no_quorum_and_what_brings_it_back(
+def test_an_isolated_node_shows_that_it_has_no_quorum_and_how_to_restore_it(
     open_page: OpenPage, cluster: Cluster
 ) -> None:
     page = open_page("n1")

@@ -1,4 +1,4 @@
-"""The how-to's clicks on real nodes; no certificate error is ignored."""
+"""Tests forming a cluster through the page on real nodes, with certificate checks enabled."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ SEEN_MS = 2000
 
 @pytest.fixture
 def two(make_lab: Callable[[Plan], Lab]) -> Cluster:
-    """Two nodes of their own, and a machine for QNetd."""
+    """Two standalone nodes, and a machine for QNetd."""
     return Cluster(make_lab(Plan(2, plain=1)))
 
 
@@ -48,7 +48,7 @@ def playwright() -> Iterator[Playwright]:
 
 @pytest.fixture
 def complaints() -> list[str]:
-    """What the pages broke of their own; filled as they run."""
+    """Collects the pages' script errors and CSP violations."""
     return []
 
 
@@ -63,7 +63,7 @@ def open_page(
     tmp_path: Path,
     complaints: list[str],
 ) -> Iterator[OpenPage]:
-    """Opens a node's page at its Cluster tab, root logged in; each node's authority of now is trusted."""
+    """Opens a node's Cluster tab as root. The browser trusts each node's current CA."""
     authorities = {node: two.say(node, "cat", "/etc/pve/pve-root-ca.pem") for node in NODES}
     trust = trusting(tmp_path / "trusting", authorities)
     browser = chromium.start(playwright, env=trust)
@@ -105,7 +105,7 @@ def choose_link(page: Page, number: int, own: str) -> None:
 
 
 @pytest.mark.timeout(300)
-def test_two_nodes_become_a_cluster_by_the_clicks_of_the_how_to(
+def test_two_nodes_form_a_cluster_through_the_page(
     open_page: OpenPage,
     playwright: Playwright,
     two: Cluster,
@@ -119,7 +119,7 @@ def test_two_nodes_become_a_cluster_by_the_clicks_of_the_how_to(
         stranger.new_page().goto(pages["n2"])
     stranger.close()
 
-    # a name, and two links of the node's own addresses
+    # create the cluster with a name and two links
     n1 = open_page("n1")
     press(n1, "Create Cluster")
     n1.get_by_label("Cluster Name").fill("walk")
@@ -136,7 +136,7 @@ def test_two_nodes_become_a_cluster_by_the_clicks_of_the_how_to(
     nodes = n1.get_by_role("region", name="Cluster Nodes")
     expect(nodes.get_by_role("row")).to_have_count(2)
 
-    # pasted on the other node's own page
+    # paste the join information into the other node's page
     n2 = open_page("n2")
     former = shown_fingerprint(pages["n2"])
     press(n2, "Join Cluster")
@@ -154,11 +154,11 @@ def test_two_nodes_become_a_cluster_by_the_clicks_of_the_how_to(
     expect(log).to_contain_text("request addition of this node")
     expect(log).to_contain_text("successfully added node 'n2' to cluster.", timeout=60_000)
     expect(log).to_contain_text("TASK OK")
-    # by its name: n1's row may speak of n2 too, while a link is not up yet
+    # match by name: n1's row may mention n2 too while a link is still down
     n2_row = nodes.get_by_role("row", name=re.compile("^n2 "))
     expect(n2_row).to_contain_text("online", timeout=SEEN_MS)
 
-    # the page has gone on under the certificate that the browser knows, and nobody had to log in again
+    # the page keeps the certificate that the browser knows, and needs no new login
     assert shown_fingerprint(pages["n2"]) == former
     expect(n2.locator("#tree li").filter(has_text="n1")).to_contain_text("online")
     certificate = dialog.get_by_role("region", name="Certificate of this page")
@@ -172,7 +172,7 @@ def test_two_nodes_become_a_cluster_by_the_clicks_of_the_how_to(
     n2.reload()
     expect(n2.get_by_role("treeitem").filter(has_text="n1")).to_contain_text("online")
 
-    # votes, with what they mean told before
+    # change the votes; the dialog explains the effect first
     press(n2, "Change the votes of n1")
     n2.get_by_role("dialog").get_by_label("Votes", exact=True).fill("2")
     after = n2.get_by_role("region", name="Afterwards")
@@ -186,7 +186,7 @@ def test_two_nodes_become_a_cluster_by_the_clicks_of_the_how_to(
     expect(vote).to_have_text("2")
     assert "Total votes:      3" in two.say("n1", "pvecm", "status")
 
-    # alone, the one with one vote says so on every view; the other goes on
+    # in a partition, the node with one vote shows a banner on every view; the other keeps quorum
     lab.partition("n1|n2")
     banner = n2.locator(".kv-banners")
     expect(banner).to_contain_text("No quorum: this part of the cluster is read-only.")
@@ -198,7 +198,7 @@ def test_two_nodes_become_a_cluster_by_the_clicks_of_the_how_to(
     lab.heal()
     expect(banner).to_be_empty()
 
-    # a QDevice instead of the second vote, by the how-to's preparations on its machine
+    # replace the second vote with a QDevice, and prepare its machine as the manual describes
     n2.goto(f"{pages['n2']}/#/datacenter/cluster")
     press(n2, "Change the votes of n1")
     n2.get_by_role("dialog").get_by_label("Votes", exact=True).fill("1")

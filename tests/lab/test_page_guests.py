@@ -1,4 +1,4 @@
-"""A guest's life at the page of real nodes: made through another node, looked at, changed, removed."""
+"""Tests a guest's life cycle in the page: created through another node, viewed, changed and removed."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from playwright.sync_api import Locator, Page, expect
 pytestmark = pytest.mark.timeout(360)
 VMID = "8990"
 LOOK_MS = 60_000
-"""A console's first picture on a busy machine."""
+"""The time for a console's first picture on a busy machine."""
 
 
 @pytest.fixture
 def page(cluster: Cluster) -> Iterator[Page]:
-    """The page of n1, root logged in; in the end it must have broken nothing, and the guest is gone."""
+    """The page of n1, logged in as root. The guest is removed after the test."""
     with signed_in(cluster.lab, "n1") as page:
         yield page
     cluster.remove(int(VMID))
@@ -36,7 +36,7 @@ def tab(page: Page, name: str) -> None:
     page.get_by_role("navigation", name="Views").get_by_role("tab", name=name).click()
 
 
-def test_a_guest_is_made_started_looked_at_changed_and_removed(cluster: Cluster, page: Page) -> None:
+def test_a_guest_is_created_started_viewed_changed_and_removed(cluster: Cluster, page: Page) -> None:
     page.get_by_role("button", name="Create VM").click()
     page.locator("#node").select_option("n2")
     expect(page.locator("#vmid")).not_to_have_value("")

@@ -1,6 +1,6 @@
-"""A guest's parts, disks that move, cloud-init, clones and hibernation, by clicks at the page of real nodes.
+"""Tests guest hardware, disk moves, cloud-init, clones and hibernation through the page of real nodes.
 
-The page is n1's; the guests are on n2. Each task must end well, and what it did is asked of the commands.
+The page is n1's; the guests are on n2. Each task must succeed, and commands verify its result.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from playwright.sync_api import Locator, Page, expect
 pytestmark = pytest.mark.timeout(360)
 VMID, TAKER, ORIGIN, WHOLE, LINKED = range(8991, 8996)
 TASK_MS = 90_000
-"""A task on a busy machine."""
+"""The time for a task on a busy machine."""
 IMAGE = "/var/lib/vz/import/old.qcow2"
 
 
@@ -47,7 +47,7 @@ def visit(page: Page, place: str) -> None:
 
 
 def press(page: Page, name: str) -> None:
-    """The dialog's button, and the dialog goes."""
+    """Clicks the dialog's button, and waits for the dialog to close."""
     page.get_by_role("dialog").get_by_role("button", name=name, exact=True).click()
     expect(page.get_by_role("dialog")).to_have_count(0)
 
@@ -80,13 +80,13 @@ def edit(page: Page, name: str) -> None:
 
 
 def done(page: Page, task: str) -> None:
-    """The task that the page follows is this one, and it ends well."""
+    """Waits until the page follows this task and the task succeeds."""
     followed = page.locator(".kv-tasks tr[aria-selected=true]")
     expect(followed).to_contain_text(task, timeout=TASK_MS)
     expect(followed.locator(".kv-result")).to_have_text("OK", timeout=TASK_MS)
 
 
-def test_parts_are_added_and_disks_move_by_clicks(cluster: Cluster, page: Page) -> None:
+def test_hardware_is_added_and_disks_are_moved_by_clicks(cluster: Cluster, page: Page) -> None:
     visit(page, f"{VMID}/hardware")
     for what, key, value in (
         ("EFI disk", "efidisk0", "local:"),
@@ -196,7 +196,7 @@ def test_clones_go_to_another_node_by_clicks(cluster: Cluster, page: Page) -> No
 
 
 def clone(page: Page, vmid: int, name: str) -> None:
-    """To n3; a template's is linked, as its dialog has it at first."""
+    """Clones to n3. A template's clone is linked, which is the dialog's default."""
     more(page, "Clone")
     expect(page.locator("#newid")).not_to_have_value("")
     page.locator("#newid").fill(str(vmid))
@@ -207,7 +207,7 @@ def clone(page: Page, vmid: int, name: str) -> None:
 
 
 def all_went_well(page: Page) -> None:
-    """No task of these guests has ended otherwise."""
+    """Asserts that all tasks of these guests succeeded."""
     tasks = page.evaluate("fetch('/api2/json/cluster/tasks').then(answer => answer.json())")["data"]
     ours = [task for task in tasks if task["id"] in map(str, (VMID, TAKER, ORIGIN, WHOLE, LINKED))]
     assert len(ours) >= 4

@@ -1,4 +1,4 @@
-"""A guest whose configuration is wrong, moved or gone, or whose QEMU hangs, is shown and can be ended."""
+"""Tests that a guest stays listed and can be stopped if its configuration is broken or its QEMU hangs."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def restart(cluster: Cluster, node: str) -> None:
 
 
 def told(cluster: Cluster, node: str, vmid: int) -> tuple[str, str]:
-    """What ``qm status`` says of a guest, and what it adds on stderr."""
+    """Returns the stdout and stderr of ``qm status``."""
     done = cluster.run(node, "qm", "status", str(vmid))
     assert done.returncode == 0, done
     return done.stdout, done.stderr
@@ -34,7 +34,7 @@ def listed(cluster: Cluster, vmid: int) -> bool:
 
 
 @pytest.mark.parametrize("what", ["wrong", "gone", "on another node"])
-def test_a_running_guest_is_shown_and_ended_whatever_becomes_of_its_configuration(
+def test_a_running_guest_is_listed_and_stoppable_whatever_happens_to_its_configuration(
     cluster: Cluster, guest: Maker, what: str
 ) -> None:
     vmid = guest("n1", "--scsi0", f"{SHARED}:0.01")
@@ -52,7 +52,7 @@ def test_a_running_guest_is_shown_and_ended_whatever_becomes_of_its_configuratio
         assert out == "status: running\n" and said in remark
         assert f"{vmid} " in cluster.say("n1", "qm", "list")
         end = time.monotonic() + 20
-        while not listed(cluster, vmid):  # nodes tell of such guests every few seconds
+        while not listed(cluster, vmid):  # nodes publish such guests every few seconds
             assert time.monotonic() < end
             time.sleep(0.2)
         restart(cluster, "n1")
@@ -70,7 +70,7 @@ def test_a_running_guest_is_shown_and_ended_whatever_becomes_of_its_configuratio
         cluster.say("n1", "sed", "-i", "/^onbot/d", name)
 
 
-def test_a_qemu_that_hangs_is_never_begun_twice_and_is_ended(cluster: Cluster, guest: Maker) -> None:
+def test_a_hung_qemu_is_never_started_twice_and_can_be_stopped(cluster: Cluster, guest: Maker) -> None:
     vmid = guest("n1", "--scsi0", f"{SHARED}:0.01")
     cluster.say("n1", "qm", "start", str(vmid))
     pid = cluster.pid("n1", vmid)
@@ -80,7 +80,7 @@ def test_a_qemu_that_hangs_is_never_begun_twice_and_is_ended(cluster: Cluster, g
     out, remark = told(cluster, "n1", vmid)
     assert out == "status: running\n" and "does not answer" in remark
     assert "does not answer" in cluster.fails("n1", "qm", "start", str(vmid))
-    cluster.say("n1", "rm", "-r", "/run/qemu-server")  # not even then
+    cluster.say("n1", "rm", "-r", "/run/qemu-server")  # not even without its runtime files
     cluster.say("n1", "mkdir", "/run/qemu-server")
     restart(cluster, "n1")
     assert "already running" in cluster.fails("n1", "qm", "start", str(vmid))
@@ -89,7 +89,7 @@ def test_a_qemu_that_hangs_is_never_begun_twice_and_is_ended(cluster: Cluster, g
     cluster.say("n1", "qm", "start", str(vmid))
 
 
-def test_root_ends_a_guest_on_a_node_that_is_cut_off(cluster: Cluster, guest: Maker) -> None:
+def test_root_can_stop_a_guest_on_an_isolated_node(cluster: Cluster, guest: Maker) -> None:
     vmid = guest("n3")
     cluster.say("n3", "qm", "start", str(vmid))
     pid = cluster.pid("n3", vmid)
@@ -100,7 +100,7 @@ def test_root_ends_a_guest_on_a_node_that_is_cut_off(cluster: Cluster, guest: Ma
     assert not cluster.lives("n3", pid)
 
 
-def test_a_guest_that_arrived_half_starts_anew_when_its_source_loses_power(
+def test_a_half_migrated_guest_restarts_at_the_target_after_its_source_loses_power(
     cluster: Cluster, guest: Maker
 ) -> None:
     vmid = guest("n2", "--memory", "256", "--scsi0", f"{SHARED}:0.01")

@@ -1,7 +1,7 @@
-"""Two nodes and a QDevice: set up as the how-to does, and who may write when something is lost.
+"""Tests two nodes with a QDevice: the set-up from the manual, and which node may write after a failure.
 
-A lab of its own: nodes n1 and n2, and p1, a plain Debian machine with sshd as Debian ships it. The tests
-build upon one another in their order; each leaves everything healed.
+Uses its own lab: the nodes n1 and n2, n3 for a later join, and p1, a plain Debian machine with the default
+sshd. The tests depend on their order; each one ends its faults.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ WRITE_S = 40.0
 SOAK = bool(os.environ.get("KVORUM_SOAK"))
 SEED = int(os.environ.get("KVORUM_QDEVICE_SEED") or 1)
 FAULTS = ("n1", "n2", "p1", "n1|n2")
-"""Who loses power (n1 carries the change out), or between whom nothing passes."""
+"""The machine that loses power (n1 makes the change), or the partition."""
 CUTS = [
     (plan.kind, step, fault)
     for plan, fault in itertools.product((SETUP, REMOVE), FAULTS)
@@ -37,7 +37,7 @@ CUTS = [
 JOURNAL = "/var/lib/kvorum/qdevice-change.json"
 pytestmark = pytest.mark.timeout(300)
 
-# Tries to write until it works, and says when the first try failed and when one succeeded, in seconds.
+# Retries a write until it succeeds. Prints the time of each new error and of the success, in seconds.
 _WRITES = """
 import sys, time
 begun, path, text, last = time.monotonic(), sys.argv[1], sys.argv[2], None
@@ -73,7 +73,7 @@ def host_key(pair: Cluster) -> str:
 
 
 def set_up(pair: Cluster, *options: str, password: str | None = None) -> str:
-    """What a setup says, whatever comes of it."""
+    """Runs the set-up and returns its output, whether it succeeds or not."""
     done = pair.run(
         "n1", "pvecm", "qdevice", "setup", QNETD, *options, input=f"{password or pair.lab.password}\n"
     )
@@ -81,7 +81,7 @@ def set_up(pair: Cluster, *options: str, password: str | None = None) -> str:
 
 
 def writable(pair: Cluster, node: str, text: str) -> float:
-    """Wait until a node can write; how long that took, in seconds."""
+    """Waits until a node can write, and returns the seconds that it took."""
     argv = ["python3", "-c", _WRITES, f"/etc/pve/probe-{node}", text, str(WRITE_S)]
     done = pair.run(node, *argv, timeout_s=WRITE_S + 30)
     assert done.returncode == 0, done.stderr
@@ -98,13 +98,13 @@ def with_vote(pair: Cluster, *nodes: str) -> None:
 
 
 def healed(pair: Cluster) -> None:
-    """Everything is well again: both nodes together, with the QDevice's vote."""
+    """Ends all faults, and waits until both nodes are members and have the QDevice's vote."""
     pair.lab.recover()
     pair.settled(NODES)
     with_vote(pair, *NODES)
 
 
-def test_what_stands_against_a_setup_is_one_sentence(pair: Cluster) -> None:
+def test_each_obstacle_to_a_setup_gives_a_clear_error(pair: Cluster) -> None:
     assert "corosync-qdevice is missing on n1, n2; run 'apt install corosync-qdevice' there" in set_up(pair)
     key = host_key(pair)
     assert f"has the fingerprint {key}" in set_up(pair, "--install")
@@ -126,7 +126,7 @@ def test_what_stands_against_a_setup_is_one_sentence(pair: Cluster) -> None:
     assert pair.get("n1", "/cluster/config/qdevice") == {}
 
 
-def test_a_qnetd_that_is_masked_or_not_reached_by_a_node_is_said_and_nothing_stays(pair: Cluster) -> None:
+def test_a_masked_or_unreachable_qnetd_is_reported_and_the_setup_reverted(pair: Cluster) -> None:
     pair.say("p1", "apt-get", "install", "-y", "corosync-qnetd")
     pair.say("p1", "systemctl", "mask", "--now", "--runtime", "corosync-qnetd.service")
     said = set_up(pair, "--hostkey", host_key(pair))
@@ -141,7 +141,7 @@ def test_a_qnetd_that_is_masked_or_not_reached_by_a_node_is_said_and_nothing_sta
     assert pair.run("n1", "ls", "/etc/pve/priv/qdevice/qnetd-cacert.crt").returncode != 0
 
 
-def test_the_setup_of_the_how_to_starts_a_qnetd_that_is_off(pair: Cluster) -> None:
+def test_the_setup_starts_a_disabled_qnetd(pair: Cluster) -> None:
     pair.say("p1", "systemctl", "disable", "--now", "corosync-qnetd.service")
     said = set_up(pair, "--hostkey", host_key(pair))
     assert f"the QDevice at {QNETD} votes: 3 votes, quorum 2" in said
@@ -157,7 +157,7 @@ def test_the_setup_of_the_how_to_starts_a_qnetd_that_is_off(pair: Cluster) -> No
     assert "already has a QDevice" in set_up(pair)
 
 
-def test_a_qdevice_that_is_a_guest_of_the_cluster_is_told(pair: Cluster) -> None:
+def test_a_qdevice_that_is_a_guest_of_the_cluster_causes_a_warning(pair: Cluster) -> None:
     device = f"$(ip -o -4 addr show to {QNETD} | cut -d' ' -f2)"
     mac = pair.say("p1", "sh", "-c", f"cat /sys/class/net/{device}/address").strip()
     assert "guest on" not in pair.say("n1", "pvecm", "status")
@@ -202,7 +202,9 @@ async def test_a_qnetd_that_lost_any_of_its_files_runs_again(pair: Cluster) -> N
         assert "BEGIN CERT" in pair.say("p1", "cat", "/etc/corosync/qnetd/nssdb/qnetd-cacert.crt"), loss
 
 
-def test_it_is_set_up_again_after_the_losses_also_without_systemd_and_at_another_port(pair: Cluster) -> None:
+def test_the_setup_is_repeated_after_lost_files_without_systemd_and_on_another_ssh_port(
+    pair: Cluster,
+) -> None:
     pair.say("p1", "sh", "-c", "echo Port 2222 >> /etc/ssh/sshd_config && systemctl restart ssh")
     pair.say("p1", "mv", "/run/systemd/system", "/run/systemd/aside")
     try:
@@ -233,7 +235,7 @@ def test_one_node_may_die_and_an_acknowledged_write_survives(pair: Cluster) -> N
     assert pair.say("n1", "cat", "/etc/pve/probe-n2") == "alone"
 
 
-def test_with_the_link_between_cut_exactly_one_goes_on(pair: Cluster) -> None:
+def test_exactly_one_node_stays_writable_in_a_partition(pair: Cluster) -> None:
     healed(pair)
     pair.lab.partition("n1|n2")
     pair.without_quorum("n2")
@@ -244,7 +246,7 @@ def test_with_the_link_between_cut_exactly_one_goes_on(pair: Cluster) -> None:
     assert pair.say("n2", "cat", "/etc/pve/probe-n1") == "one side"
 
 
-def test_without_the_qdevice_both_go_on(pair: Cluster) -> None:
+def test_both_nodes_stay_writable_without_the_qdevice(pair: Cluster) -> None:
     healed(pair)
     pair.lab.cut("p1")
     pair.until("n1", "pvecm status | grep -q 'A,NV,NMW.*(local)'")
@@ -255,7 +257,7 @@ def test_without_the_qdevice_both_go_on(pair: Cluster) -> None:
     healed(pair)
 
 
-def test_a_third_node_joins_and_goes_and_what_suits_is_told(pair: Cluster) -> None:
+def test_a_third_node_joins_and_leaves_with_advice_on_the_qdevice(pair: Cluster) -> None:
     lab = pair.lab
     healed(pair)
 
@@ -280,7 +282,7 @@ def test_a_third_node_joins_and_goes_and_what_suits_is_told(pair: Cluster) -> No
     assert "5 votes, quorum 3" in said
     with_vote(pair, *THREE)
 
-    if not SOAK:  # two nodes with lms need its vote, and each change of it takes the long wait
+    if not SOAK:  # two nodes with lms need its vote, and each change then waits a long time
         assert "4 votes, quorum 3" in set_up(pair, "--force", "--algorithm", "ffsplit")
     left = pair.say("n3", "pvecm", "leave", timeout_s=180)
     assert ("lms with 2 votes, which does not fit 2 nodes" in left) == SOAK
@@ -290,7 +292,7 @@ def test_a_third_node_joins_and_goes_and_what_suits_is_told(pair: Cluster) -> No
     with_vote(pair, *NODES)
 
 
-def test_a_host_that_was_installed_anew_is_set_up_again(pair: Cluster) -> None:
+def test_a_reinstalled_qnetd_host_is_set_up_again(pair: Cluster) -> None:
     pair.say("p1", "apt-get", "purge", "-y", "corosync-qnetd")
     pair.say(
         "p1", "sh", "-c", "rm -rf /etc/corosync; rm /etc/ssh/ssh_host_*; ssh-keygen -A; systemctl restart ssh"
@@ -328,7 +330,7 @@ def test_a_setup_by_hand(pair: Cluster) -> None:
 
 
 def has_device(pair: Cluster) -> bool:
-    """Whether it is wholly in, or wholly out: in the store, in Corosync and on both nodes."""
+    """Asserts that the store, Corosync and both nodes agree. Returns whether there is a QDevice."""
     device = "device {" in pair.say("n1", "cat", "/etc/pve/corosync.conf")
     for node in NODES:
         done = pair.run(node, "ls", "/etc/pve/priv/qdevice/qnetd-cacert.crt")
@@ -346,7 +348,7 @@ def removed(pair: Cluster) -> str:
 
 
 @pytest.mark.parametrize(("kind", "step", "fault"), CUTS if SOAK else random.Random(SEED).sample(CUTS, 1))
-def test_a_fault_at_a_step_leaves_it_wholly_in_or_out_and_a_second_try_works(
+def test_a_change_hit_by_a_fault_is_applied_or_reverted_and_a_retry_works(
     pair: Cluster, kind: str, step: str, fault: str
 ) -> None:
     key, wanted = host_key(pair), kind == "setup"
@@ -370,7 +372,7 @@ def test_a_fault_at_a_step_leaves_it_wholly_in_or_out_and_a_second_try_works(
     pair.until("n1", f"! test -e {JOURNAL}", 60)
     left = has_device(pair)
     print(f"{kind}, {fault} at '{step}': {'in' if left else 'out'}\n{change.text}")
-    if fault != "n1":  # n1's own words ended with its power
+    if fault != "n1":  # n1's output ended with its power cut
         assert left == wanted or "all changes were reverted" in change.text
     if left != wanted:
         print(set_up(pair, "--hostkey", key) if wanted else removed(pair))

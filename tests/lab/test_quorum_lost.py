@@ -1,4 +1,4 @@
-"""A minority changes nothing and says so; its running guests go on."""
+"""Tests that a minority refuses all changes with a clear error, and that its guests keep running."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _OPEN = (
 
 
 @pytest.mark.timeout(180)
-def test_a_minority_is_read_only_and_its_guest_goes_on(cluster: Cluster, guest: Maker) -> None:
+def test_a_minority_is_read_only_and_its_guest_keeps_running(cluster: Cluster, guest: Maker) -> None:
     vmid, idle = guest("n3", "--scsi0", "local:0.01"), guest("n3")
     cluster.say("n3", "qm", "start", str(vmid))
     pid = cluster.pid("n3", vmid)

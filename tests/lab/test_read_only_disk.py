@@ -1,4 +1,4 @@
-"""With a disk that became read-only after an error, the daemons start, and VMs are listed and stopped."""
+"""Tests that the daemons start, and VMs can be listed and stopped, after the disk became read-only."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ DAEMONS = ("pve-cluster", "pvedaemon", "pveproxy")
 
 @pytest.fixture
 def read_only(cluster: Cluster) -> Iterator[Cluster]:
-    """Node n1 with a running VM 870, all that its daemons write to being read-only."""
+    """Node n1 with the running VM 870. All folders that its daemons write to are read-only."""
     cluster.say("n1", "qm", "create", "870", "--memory", "32")
     cluster.say("n1", "qm", "start", "870")
     for folder in WRITTEN:

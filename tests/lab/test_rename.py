@@ -1,6 +1,6 @@
-"""A node joins under its guests' other ids; links move, go and come; it is renamed while its guest runs on.
+"""Tests a join with renumbered guests, changes of links, and renaming a node while its guest runs.
 
-One story on one lab, since each part needs what the one before has made.
+This is one test on one lab, because each part needs the result of the previous one.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ MOVED_0 = "198.18.10.33"
 
 
 def linked(cluster: Cluster, node: str, peer: str, link: int) -> str:
-    """The script that holds when a node's own corosync says that the link to a peer's address is up."""
+    """Returns a script that succeeds if the node's Corosync reports the link to ``peer`` as connected."""
     return f"corosync-cfgtool -n | grep -q 'LINK: {link} .*->{peer}) enabled connected'"
 
 
 @pytest.mark.timeout(600)
-def test_a_node_comes_with_renumbered_guests_moves_its_links_and_takes_another_name(
+def test_a_node_joins_with_renumbered_guests_changes_its_links_and_is_renamed(
     make_lab: Callable[[Plan], Lab],
 ) -> None:
     lab = make_lab(Plan(3))
@@ -53,7 +53,7 @@ def test_a_node_comes_with_renumbered_guests_moves_its_links_and_takes_another_n
 
 
 def comes_with_its_guests(cluster: Cluster) -> None:
-    """``--keep-guests`` lists the clash; ``--renumber`` gives way, with disk and snapshot."""
+    """``--keep-guests`` lists the id conflict; ``--renumber`` resolves it, including disk and snapshot."""
     lab, peer = cluster.lab, address(cluster.lab, "n1", 0)
     cluster.create("n3", 100, *DISK)
     cluster.create("n3", 200, *DISK)
@@ -78,7 +78,7 @@ def comes_with_its_guests(cluster: Cluster) -> None:
 
 
 def moves_its_links(cluster: Cluster) -> None:
-    """Another address on link 1; the link goes and comes; what can't be is refused."""
+    """Changes an address on link 1, then removes and adds the link. Invalid changes are refused."""
     lab = cluster.lab
     nowhere = cluster.fails("n1", "pvecm", "link", "set", "n3", "--link1", MOVED)
     assert f"address '{MOVED}' is not configured on node 'n3'" in nowhere
@@ -104,7 +104,7 @@ def moves_its_links(cluster: Cluster) -> None:
 
 
 def stands_aside_for_link_0(cluster: Cluster) -> None:
-    """Another node gives it another address there; all know it by that one, and it has quorum again."""
+    """Changes n3's address on link 0 from another node. All nodes must use it, and n3 must regain quorum."""
     lab = cluster.lab
     assert "is not configured on node 'n3'" in cluster.fails(
         "n2", "pvecm", "link", "set", "n3", "--link0", MOVED_0
@@ -125,7 +125,7 @@ def stands_aside_for_link_0(cluster: Cluster) -> None:
 
 
 def clocks_and_loss_are_seen(cluster: Cluster) -> None:
-    """Said on every node once, and no more when they are over."""
+    """Checks that clock skew and packet loss are reported, and that the clock warning ends with its cause."""
     lab = cluster.lab
     lab.clock("n3", 300)
     cluster.settled()
@@ -152,7 +152,7 @@ def clocks_and_loss_are_seen(cluster: Cluster) -> None:
 
 
 def takes_another_name(cluster: Cluster) -> None:
-    """Its folder, certificate, host name and guests follow; what has its former name finds it."""
+    """Renames a node. Its folder, certificate, host name and guests follow; the old name still reaches it."""
     cluster.say("n1", "pvesm", "add", "dir", "own", "--path", "/mnt/own", "--nodes", "n3")
     assert "already has a node 'n2'" in cluster.fails("n3", "pvecm", "rename", "n3", "n2")
     began = time.monotonic()
@@ -173,7 +173,7 @@ def takes_another_name(cluster: Cluster) -> None:
 
 
 def leaves_right_after_a_renaming(cluster: Cluster) -> None:
-    """The daemon that is about to start anew carries the leave to its end, and its task is found."""
+    """A leave must finish although the daemon is about to restart, and its task must be listed."""
     said = cluster.say("n2", "sh", "-c", "pvecm rename n2 second && pvecm leave", timeout_s=240)
     assert "node 'second' is no longer in a cluster" in said and "no such cluster node" not in said
     cluster.until("n2", "pvesh get /nodes/second/tasks --output-format json | grep -q clusterleave", 60)

@@ -1,4 +1,4 @@
-"""Corosync's key is replaced on real nodes, which stay together meanwhile."""
+"""Tests that Corosync's key is replaced on real nodes without a membership change."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def test_the_nodes_get_a_new_key_and_stay_together(cluster: Cluster) -> None:
     assert "corosync uses the new key on all nodes" in said
     new = keys()
     assert len(new) == 1 and new != old
-    assert rings() == ring  # nobody left, not even for a moment
+    assert rings() == ring  # no node left, not even for a moment
     assert "keyfile" not in cluster.say("n2", "cat", "/etc/corosync/corosync.conf")
     cluster.say("n3", "systemctl", "restart", "corosync")
     cluster.settled()

@@ -1,4 +1,4 @@
-"""A guest that writes is replicated to another node; the newest restore point is always of one instant."""
+"""Tests replication of a guest that writes. The newest restore point must be consistent across its disks."""
 
 from __future__ import annotations
 
@@ -40,11 +40,11 @@ while True:
         file.write(f"{slowest:.3f}")
     time.sleep(0.01)
 """
-"""Has the guest write a number to its first disk, then to its second, again and again."""
+"""Makes the guest write a number to its first disk, then to its second, in a loop."""
 
 
 def sent(text: str) -> float:
-    """How many MiB a run's log says it has sent."""
+    """Returns the MiB sent according to a run's log."""
     return sum(float(mib) for mib in re.findall(r"sending ([\d.]+) of", text))
 
 
@@ -104,7 +104,7 @@ def test_a_guest_that_writes_is_replicated_and_does_not_notice_the_targets_death
     cluster.until("n1", f"! grep -q {job} /etc/pve/replication.cfg")
 
 
-def test_a_guest_migrates_by_difference_and_its_restore_points_are_used(
+def test_a_migration_sends_only_changes_and_restore_points_are_cloned_and_rolled_back(
     cluster: Cluster, guest: Maker
 ) -> None:
     vmid, copy = (guest("n1", "--scsi0", "local:0.0625,format=qcow2", "--memory", "64"), "999980001")

@@ -1,4 +1,4 @@
-"""A real guest is kept and goes back: its count goes on from where it was, its disks hold what they held."""
+"""Tests snapshots and hibernation of a real guest: its counter and disks must return to the saved state."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ def inside(cluster: Cluster, vmid: int, disk: str) -> set[str]:
 
 
 def in_guest(cluster: Cluster, vmid: int, script: str) -> str:
-    """Run a shell's script in the guest; what it says."""
+    """Runs a shell script in the guest and returns its output."""
     ran = cluster.say("n1", "qm", "guest", "exec", str(vmid), "--", "/bin/busybox", "sh", "-c", script)
     told = json.loads(ran)
     assert told["exitcode"] == 0, told
     return str(told.get("out-data", ""))
 
 
-def test_a_guest_suspended_to_disk_goes_on_from_there(cluster: Cluster, guest: Maker) -> None:
+def test_a_hibernated_guest_resumes_where_it_was(cluster: Cluster, guest: Maker) -> None:
     vmid = guest("n1", *GUEST_OS)
     boot(cluster, vmid)
     number, images = str(vmid), f"/var/lib/vz/images/{vmid}"
@@ -66,7 +66,7 @@ def test_a_guest_suspended_to_disk_goes_on_from_there(cluster: Cluster, guest: M
     cluster.until("n1", f"! ls -d {images} 2>/dev/null")
 
 
-def test_a_running_guest_goes_back_with_its_memory_and_without(cluster: Cluster, guest: Maker) -> None:
+def test_a_running_guest_is_rolled_back_with_and_without_memory(cluster: Cluster, guest: Maker) -> None:
     vmid = guest("n1", *GUEST_OS, "--agent", "1", "--virtio1", f"{SHARED}:0.01,format=qcow2,iothread=1")
     boot(cluster, vmid)
     cluster.until("n1", f"qm guest cmd {vmid} ping", timeout_s=60)

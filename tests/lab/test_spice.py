@@ -1,4 +1,4 @@
-"""SPICE on lab nodes: the file from one node, the channels through its proxy, the guest on another."""
+"""Tests SPICE on real nodes: one node gives the connection file and proxies to a guest on another node."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ ANEW = "the ticket belongs to no SPICE session; request a new connection file"
 
 
 class Channel(SpiceChannel):
-    """One channel, as virt-viewer opens it by its file: by CONNECT and TLS."""
+    """A channel opened from a connection file as virt-viewer does, with CONNECT and TLS."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         super().__init__()
@@ -49,7 +49,7 @@ class Channel(SpiceChannel):
 
 
 async def gone(writer: asyncio.StreamWriter) -> None:
-    """Close it, and wait until it is."""
+    """Closes the connection and waits until it is closed."""
     writer.close()
     with contextlib.suppress(OSError):
         await writer.wait_closed()
@@ -58,7 +58,7 @@ async def gone(writer: asyncio.StreamWriter) -> None:
 async def connected(
     cluster: Cluster, node: str, ticket: str
 ) -> tuple[str, asyncio.StreamReader, asyncio.StreamWriter]:
-    """Ask a node's proxy; the first line that it answers, and the connection."""
+    """Sends CONNECT to a node's proxy. Returns the status line and the connection."""
     plain = cluster.lab.socket()
     plain.setblocking(False)
     async with asyncio.timeout(30):
@@ -70,7 +70,7 @@ async def connected(
 
 
 async def refusal(cluster: Cluster, node: str, ticket: str) -> str:
-    """Why a node's proxy does not open a channel."""
+    """Returns the reason why a node's proxy refuses the ticket."""
     line, reader, writer = await connected(cluster, node, ticket)
     assert line == "HTTP/1.0 403 Forbidden"
     async with asyncio.timeout(30):
@@ -91,7 +91,7 @@ async def opened(cluster: Cluster, node: str, file: File) -> Channel:
 
 
 async def asked(browser: Browser, path: str) -> File:
-    """The file as a browser saves it."""
+    """Requests a connection file and returns its settings."""
     base, headers = browser._base, browser._headers
     async with browser.client.post(f"{base}/spiceconfig{path}/spiceproxy", headers=headers) as answer:
         assert (answer.status, answer.content_type) == (200, "application/x-virt-viewer"), await answer.text()
@@ -101,7 +101,7 @@ async def asked(browser: Browser, path: str) -> File:
 
 
 async def watched(cluster: Cluster, browser: Browser, node: str, path: str) -> tuple[File, Channel]:
-    """A new file, and its main channel through a node's proxy."""
+    """Requests a new connection file, and opens its main channel through a node's proxy."""
     file = await asked(browser, path)
     main = await opened(cluster, node, file)
     assert await main.link(file["password"]) == OK
@@ -109,7 +109,7 @@ async def watched(cluster: Cluster, browser: Browser, node: str, path: str) -> t
 
 
 def made(cluster: Cluster, guest: Maker) -> int:
-    """A guest that runs on n2 with all that a SPICE client may have."""
+    """Starts a guest on n2 with all SPICE features."""
     vmid = guest("n2", "--memory", "64")
     cluster.say("n2", "qm", "set", str(vmid), "--vga", "qxl", "--audio0", "device=AC97", "--usb0", "spice",
                 "--spice_enhancements", "foldersharing=1")  # fmt: skip
@@ -117,7 +117,7 @@ def made(cluster: Cluster, guest: Maker) -> int:
     return vmid
 
 
-def test_a_guest_is_looked_at_by_spice_through_another_node(cluster: Cluster, guest: Maker) -> None:
+def test_a_spice_display_is_seen_through_another_node(cluster: Cluster, guest: Maker) -> None:
     vmid = made(cluster, guest)
     asyncio.run(_looked_at(cluster, vmid))
 
@@ -156,14 +156,16 @@ async def _looked_at(cluster: Cluster, vmid: int) -> None:
 
 
 def _old(cluster: Cluster, ticket: str) -> str:
-    """The same ticket, as it would have been given an hour ago."""
+    """Returns the same ticket, dated an hour ago."""
     key = load_pem_private_key(cluster.say("n1", "cat", "/etc/pve/priv/authkey.key").encode(), None)
     assert isinstance(key, rsa.RSAPrivateKey)
     _, _, vmid, node, session, _ = ticket.split(":")
     return spice_ticket(key, SpiceTicket(int(vmid), node, session), time.time() - 3600)
 
 
-def test_who_looks_by_spice_asks_anew_after_a_restart_and_a_migration(cluster: Cluster, guest: Maker) -> None:
+def test_a_spice_client_needs_a_new_file_after_a_restart_or_a_migration(
+    cluster: Cluster, guest: Maker
+) -> None:
     vmid = made(cluster, guest)
     pid = cluster.pid("n2", vmid)
     asyncio.run(_restarted(cluster, vmid))
@@ -172,7 +174,7 @@ def test_who_looks_by_spice_asks_anew_after_a_restart_and_a_migration(cluster: C
 
 
 async def _restarted(cluster: Cluster, vmid: int) -> None:
-    """With either daemon the channels end, and with them what the file was for."""
+    """Restarting either daemon closes the channels and invalidates the connection file."""
     for unit in ("spiceproxy", "pvedaemon"):
         async with Browser(cluster, "n1") as root:
             file, main = await watched(cluster, root, "n1", f"/nodes/n2/qemu/{vmid}")
@@ -183,7 +185,7 @@ async def _restarted(cluster: Cluster, vmid: int) -> None:
 
 
 async def _migrated(cluster: Cluster, vmid: int) -> None:
-    """QEMU ends the client's channels when it has moved; also a file that nobody has opened yet ends."""
+    """A migration closes the client's channels, and also invalidates a connection file that is unused."""
     async with Browser(cluster, "n1") as root:
         _, main = await watched(cluster, root, "n1", f"/nodes/n2/qemu/{vmid}")
         unused = await asked(root, f"/nodes/n2/qemu/{vmid}")
@@ -201,8 +203,8 @@ async def _migrated(cluster: Cluster, vmid: int) -> None:
         await main.ended()
 
 
-def test_the_proxy_costs_nothing_while_nobody_uses_it_and_may_do_little(cluster: Cluster) -> None:
-    """It is begun by a client. That it ends itself is in tests/unit/server/test_spiceproxy.py."""
+def test_the_proxy_starts_on_demand_and_runs_without_privileges(cluster: Cluster) -> None:
+    """A client's connection starts the proxy. tests/unit/server/test_spiceproxy.py tests its idle exit."""
     cluster.say("n3", "systemctl", "stop", "spiceproxy.service")
     cluster.until("n3", "systemctl is-active -q spiceproxy.socket")
     assert cluster.say("n3", "sh", "-c", "pgrep -fc '[k]vorum.server.spiceproxy' || true") == "0\n"

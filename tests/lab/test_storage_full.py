@@ -1,6 +1,6 @@
-"""A storage that is really full: its guests stand still, lose nothing, and go on once there is room.
+"""Tests a really full storage: its guests pause, lose no data, and resume once there is space.
 
-A clone or a snapshot that finds no room ends with a sentence and leaves nothing half-made.
+A clone or a snapshot that runs out of space must fail with a clear error and leave nothing behind.
 """
 
 from __future__ import annotations
@@ -35,20 +35,20 @@ def images(cluster: Cluster) -> list[str]:
 
 
 def in_guest(cluster: Cluster, vmid: int, script: str, *options: str) -> dict[str, object]:
-    """Run a shell's script in the guest; what its agent tells of it."""
+    """Runs a shell script in the guest and returns the agent's result."""
     argv = ("qm", "guest", "exec", str(vmid), *options, "--", "/bin/busybox", "sh", "-c", script)
     told: dict[str, object] = json.loads(cluster.say("n1", *argv))
     return told
 
 
-def test_a_guest_whose_storage_is_full_stands_still_and_loses_nothing(tiny: Cluster, guest: Maker) -> None:
+def test_a_guest_whose_storage_is_full_pauses_and_loses_nothing(tiny: Cluster, guest: Maker) -> None:
     vmid = guest("n1", *GUEST_OS, "--agent", "1", "--virtio1", "tiny:0.046875,format=qcow2")
     number = str(vmid)
     boot(tiny, vmid)
     tiny.until("n1", f"qm guest cmd {vmid} ping", timeout_s=60)
     data = "yes 'every line is kept' | dd bs=1M count=20 iflag=fullblock 2>/dev/null"
     wanted = in_guest(tiny, vmid, f"{data} | md5sum")["out-data"]
-    # Past the ring that the guest itself writes its numbers to, on every disk.
+    # Write behind the ring buffer that the guest keeps on every disk for its counter.
     write = f"{data} | dd of=/dev/vdb bs=64k seek=256 conv=fsync 2>&1"
     writing = in_guest(tiny, vmid, write, "--synchronous", "0")["pid"]
     status = f"pvesh get /nodes/n1/qemu/{vmid}/status/current --output-format json"
@@ -92,7 +92,7 @@ def test_a_guest_whose_storage_is_full_stands_still_and_loses_nothing(tiny: Clus
 
 
 def refused(cluster: Cluster, vmid: int, command: tuple[str, ...], kept: list[str]) -> None:
-    """A command that finds no room says so, and nothing half-made stays."""
+    """Asserts that a command fails for lack of space and leaves nothing behind."""
     said = cluster.fails("n1", *command)
     assert "No space left on device" in said or "not enough space" in said, said
     assert images(cluster) == kept and cluster.owner(8499) == []

@@ -1,6 +1,6 @@
-"""The kinds of storage on real file systems: a directory, btrfs, and ZFS in user space, which has no zvols.
+"""Tests the storage kinds on real file systems: a directory, btrfs, and user-space ZFS without zvols.
 
-What every kind owes is asked in tests/unit/storage/test_kinds.py; here are the real programs and calls.
+tests/unit/storage/test_kinds.py tests the contract of every kind; these tests use the real programs.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def kinds(formed: Cluster) -> Iterator[Cluster]:
 
 
 def left(cluster: Cluster, node: str, vmid: int) -> list[str]:
-    """What of a guest's disks is on a node, on any storage."""
+    """Lists a guest's disk files and datasets on a node, on all storages."""
     script = (
         f"ls -d /var/lib/vz/images/{vmid}/* /mnt/btrfs/images/{vmid} /mnt/btrfs/images/{vmid}/* "
         f"/tank/*-{vmid}-* 2>/dev/null; zfs list -H -o name -t filesystem,snapshot | grep -e '-{vmid}-'; true"
@@ -40,7 +40,7 @@ def left(cluster: Cluster, node: str, vmid: int) -> list[str]:
     return cluster.say(node, "sh", "-c", script).split()
 
 
-def test_each_kind_says_its_room_and_one_that_can_not_be_used_says_why(kinds: Cluster) -> None:
+def test_each_kind_reports_its_size_and_an_unusable_storage_the_reason(kinds: Cluster) -> None:
     kinds.say("n1", "pvesm", "add", "zfspool", "nopool", "--pool", "void")
     kinds.say("n1", "pvesm", "add", "btrfs", "nobtrfs", "--path", "/var/lib/vz")
     try:
@@ -73,7 +73,9 @@ def test_wrong_settings_are_refused_with_what_is_allowed(
     assert said in kinds.fails("n1", "pvesm", "add", *given)
 
 
-def test_a_guest_runs_on_all_kinds_its_disks_grow_and_go_with_it(kinds: Cluster, guest: Maker) -> None:
+def test_a_guest_runs_on_all_kinds_and_its_disks_are_resized_and_destroyed(
+    kinds: Cluster, guest: Maker
+) -> None:
     drives = [word for n, name in enumerate(KINDS) for word in (f"--scsi{n}", f"{name}:0.01")]
     vmid = guest("n1", *drives)
     names = {
@@ -99,7 +101,7 @@ def test_a_guest_runs_on_all_kinds_its_disks_grow_and_go_with_it(kinds: Cluster,
     assert left(kinds, "n1", vmid) == []
 
 
-def test_a_running_guest_takes_its_disks_from_any_kind_to_any_other(kinds: Cluster, guest: Maker) -> None:
+def test_a_migration_moves_disks_between_storage_kinds(kinds: Cluster, guest: Maker) -> None:
     vmid = guest("n1", "--scsi0", "bt:0.01", "--scsi1", "zp:0.01", "--scsi2", "local:0.01,format=qcow2")
     kinds.say("n1", "qm", "start", str(vmid))
     storages = "bt:zp,zp:local,local:bt"
@@ -155,7 +157,9 @@ def test_raw_images_share_their_blocks_on_btrfs(kinds: Cluster, guest: Maker) ->
 
 
 @pytest.mark.timeout(300)
-def test_a_real_guest_is_kept_goes_back_and_is_cloned_on_btrfs_and_zfs(kinds: Cluster, guest: Maker) -> None:
+def test_snapshots_rollbacks_and_clones_of_a_real_guest_on_btrfs_and_zfs(
+    kinds: Cluster, guest: Maker
+) -> None:
     vmid = guest("n1", *GUEST_OS, "--agent", "1", "--virtio1", "bt:0.01", "--virtio2", "zp:0.01")
     number, clones = str(vmid), ("8490", "8491")
     boot(kinds, vmid)
@@ -217,10 +221,10 @@ for n in range(90):
     write = f"write {dice.choice(['-z', '-P 9'])} {dice.randrange(120) * 64}k {dice.choice([4, 192])}k"
     assert not run("human-monitor-command", **{"command-line": f'qemu-io -d scsi{n % 3} "{write}"'}).strip()
 """
-"""A hook script that has the guest write to its disks between a backup's instant and its reading."""
+"""A hook script that makes the guest write to its disks after the backup's point in time."""
 
 
-def test_a_backup_has_the_disks_of_all_kinds_at_its_instant(kinds: Cluster, guest: Maker) -> None:
+def test_a_backup_has_the_disks_of_all_kinds_as_they_were_at_its_start(kinds: Cluster, guest: Maker) -> None:
     drives = [word for n, name in enumerate(KINDS) for word in (f"--scsi{n}", f"{name}:0.015625,format=raw")]
     vmid = str(guest("n1", *drives))
 

@@ -1,4 +1,4 @@
-"""The store on the real thing: three daemons over real Corosync, and /etc/pve under real shells."""
+"""Tests the store with three daemons on real Corosync, and /etc/pve with real shells."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ needs_fuse = pytest.mark.skipif(
 
 
 async def until(host: ReplicaDriver, holds: Callable[[], bool], what: str, timeout: float = 30.0) -> None:
-    """Wait for an event after which ``holds``."""
+    """Waits until ``holds`` returns True, checking after each event."""
     changed = asyncio.Event()
     forget = host.listen(lambda _: changed.set())
     try:
@@ -180,7 +180,7 @@ def sh(place: Path, script: str) -> subprocess.CompletedProcess[str]:
          "Permission denied\nPermission denied\nl\n"),
     ],
 )  # fmt: skip
-def test_shells_find_a_file_system(mount: Path, script: str, shown: str) -> None:
+def test_common_shell_commands_work_on_the_mount(mount: Path, script: str, shown: str) -> None:
     done = sh(mount, script)
     assert done.stdout == shown
     assert not done.stderr or "tar:" in done.stderr
@@ -191,7 +191,7 @@ def test_shells_find_a_file_system(mount: Path, script: str, shown: str) -> None
 async def test_a_full_disk_makes_the_node_read_only_until_there_is_room(tmp_path: Path, disk: str) -> None:
     small = tmp_path / "small"
     small.mkdir()
-    if disk == "btrfs":  # copies on write: what was written before needs room again
+    if disk == "btrfs":  # copy-on-write: even an overwrite needs free space
         with (tmp_path / "disk").open("wb") as image:
             image.truncate(128 << 20)
         subprocess.run(["mkfs.btrfs", "--quiet", tmp_path / "disk"], check=True, timeout=30)
@@ -282,7 +282,7 @@ async def test_a_pause_of_one_store_makes_it_leave_and_rejoin_within_the_ring(tm
 @needs_ring
 @needs_fuse
 def test_the_mounts_of_three_nodes_agree_and_turn_read_only(tmp_path: Path) -> None:
-    """Each daemon is a process in its node's namespaces, where /etc/pve's stand-in is mounted."""
+    """Each daemon is a process in its node's namespaces, with its own mount in place of /etc/pve."""
     with rings.corosync_ring(3) as ring, contextlib.ExitStack() as stack:
 
         def on(number: int, script: str) -> subprocess.CompletedProcess[str]:

@@ -1,4 +1,4 @@
-"""A damaged database is set aside, and filled again by the cluster."""
+"""Tests that a node sets a damaged database aside and fetches everything from the cluster."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.skipif(bool(unavailable()), reason=unavailable() or "-"
 
 
 async def whole(host: ReplicaDriver, members: int) -> None:
-    """Wait until the host is writable among so many."""
+    """Waits until the host is writable with this many members."""
     changed = asyncio.Event()
     forget = host.listen(lambda _: changed.set())
     try:

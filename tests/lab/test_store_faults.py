@@ -1,6 +1,6 @@
-"""Random faults over real nodes with disks that forget: no acknowledged write is lost, none happens twice.
+"""Tests that no acknowledged write is lost or applied twice under random faults on lossy disks.
 
-The walk is planned from a seed: KVORUM_FAULTS_SEED replays one. KVORUM_SOAK: ten minutes of a new one.
+A seed determines the faults; KVORUM_FAULTS_SEED sets it. KVORUM_SOAK runs a random seed for ten minutes.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ def test_every_acknowledged_write_survives_random_faults(make_lab, tmp_path: Pat
 
 
 def _crashes(lab: Lab) -> list[str]:
-    """Exceptions of the store that nobody caught."""
+    """Returns the store's uncaught exceptions from the journals."""
     found = []
     for node in NODES:
         said = _journal(lab, node, "--unit=pve-cluster")

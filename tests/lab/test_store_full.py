@@ -1,4 +1,4 @@
-"""Two thousand guests in the store: lists are complete, and who comes late comes into sync."""
+"""Tests the store with 2,000 guests: the lists are complete, and a new or empty node catches up."""
 
 from __future__ import annotations
 

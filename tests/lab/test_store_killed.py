@@ -1,4 +1,4 @@
-"""The store's daemon is killed while the kernel waits for it: requests end, and it can be started again."""
+"""Tests killing the store's daemon while the kernel waits for it: requests fail, and it can restart."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def paths(tmp_path: Path) -> Iterator[Paths]:
 
 @contextlib.contextmanager
 def holding(tmp_path: Path, paths: Paths, stall_s: float) -> Iterator[tuple[Process, Process]]:
-    """A daemon and who renames something: each waits for the other, in the kernel."""
+    """Yields a daemon and a process in rename() that wait for each other in the kernel."""
     argv = [sys.executable, "-c", _DAEMON, str(tmp_path), str(stall_s)]
     with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) as daemon:
         assert daemon.stdout is not None
@@ -67,7 +67,7 @@ def holding(tmp_path: Path, paths: Paths, stall_s: float) -> Iterator[tuple[Proc
             try:
                 assert daemon.stdout.readline() == "held\n"
                 yield daemon, renamer
-            finally:  # else what hangs now would hang for good
+            finally:  # otherwise the blocked processes would hang forever
                 ctypes.CDLL(None).umount2(bytes(paths.etc_pve), _MNT_FORCE)
             assert renamer.stderr is not None
             assert "ConnectionAborted" in renamer.stderr.read()
@@ -94,9 +94,7 @@ def test_a_killed_daemon_leaves_nobody_waiting_for_it(paths: Paths, tmp_path: Pa
 
 
 @pytest.mark.timeout(120)
-def test_a_daemon_whose_notifications_the_kernel_does_not_take_gives_requests_up(
-    paths: Paths, tmp_path: Path
-) -> None:
+def test_a_daemon_with_a_stalled_invalidation_aborts_its_requests(paths: Paths, tmp_path: Path) -> None:
     with holding(tmp_path, paths, stall_s=0.5) as (daemon, renamer):
         assert renamer.wait(_DEADLINE_S) == 1
         assert daemon.wait(_DEADLINE_S) == -signal.SIGTERM

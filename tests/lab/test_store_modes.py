@@ -1,4 +1,4 @@
-"""A node's store goes from local mode into a cluster and out of it; its running guest does not notice."""
+"""Tests that a running guest is unaffected when the store switches from local mode to a cluster and back."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ rm /etc/pve/corosync.conf
 """
 
 
-def test_a_guest_runs_through_its_nodes_way_into_a_cluster_and_out_again(make_lab) -> None:
+def test_a_guest_keeps_running_while_its_node_enters_and_leaves_cluster_mode(make_lab) -> None:
     cluster = Cluster(make_lab(Plan(1)))
     cluster.create("n1", 100, "--scsi0", "local:0.01,format=qcow2")
     cluster.say("n1", "qm", "start", "100")

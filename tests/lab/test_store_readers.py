@@ -1,7 +1,7 @@
-"""Readers on another node while files change: the kernel's cache never deadlocks, tears or goes back.
+"""Tests reads while another node writes: no deadlock, no torn content, and no older version.
 
-A daemon that tells the kernel of changes from the loop that also answers it deadlocks here within a second.
-The files keep their size: one that another node makes longer may show zeros at its end for a moment.
+A daemon that invalidates the kernel's cache from the loop that also serves it deadlocks here within a second.
+The files keep their size, because a file that another node extends may briefly end in zeros.
 """
 
 from __future__ import annotations

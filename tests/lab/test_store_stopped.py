@@ -1,4 +1,4 @@
-"""What succeeds at /etc/pve is in the store, whatever happens to pve-cluster; without it writes fail."""
+"""Tests that successful writes to /etc/pve survive pve-cluster's restarts, and writes fail without it."""
 
 from __future__ import annotations
 
@@ -31,12 +31,12 @@ for i in itertools.count(1):
     print(i, flush=True)
 """
 WRITERS = {"shell": ("bash", "-c", _SHELL), "program": ("python3", "-c", _PROGRAM)}
-"""A shell does not look at the answer to a close; a program does."""
+"""A shell ignores the result of close(); a program checks it."""
 
 
 @contextmanager
 def writing(cluster: Cluster, folder: str) -> Iterator[list[tuple[str, str]]]:
-    """Both write new files as fast as they can; afterwards the list has (folder, name) of what succeeded."""
+    """Runs both writers at full speed. After the block, the list has (folder, name) of each success."""
     succeeded: list[tuple[str, str]] = []
     running = {}
     for name, argv in WRITERS.items():
@@ -71,14 +71,14 @@ def stopped(cluster: Cluster) -> Iterator[Cluster]:
     cluster.say("n1", "systemctl", "start", "pve-cluster")
 
 
-def test_a_write_fails_while_the_store_is_stopped_and_what_lay_beneath_is_kept(stopped: Cluster) -> None:
+def test_writes_fail_while_the_store_is_stopped_and_files_under_the_mount_are_saved(stopped: Cluster) -> None:
     cluster = stopped
     for command in ("echo x > /etc/pve/test.cfg", "mkdir /etc/pve/nodes", "cp /etc/hostname /etc/pve/"):
         done = cluster.say("n1", "sh", "-c", f"({command}) 2>&1 && echo accepted || true")
         assert "accepted" not in done, done
-        # The second where the file system beneath knows no immutable folders.
+        # The second error occurs if the underlying file system has no immutable folders.
         assert "not permitted" in done or "Read-only file system" in done, done
-    # The folder as package 0.1.0 has it.
+    # Make the mount point writable, as it is with package 0.1.0.
     cluster.say("n1", "/usr/lib/kvorum/bin/python", "-I", "-m", "kvorum.store.fuse.mount_point")
     cluster.say("n1", "sh", "-c", "mkdir /etc/pve/priv && echo x > /etc/pve/priv/lost")
     cluster.say("n1", "systemctl", "start", "pve-cluster")

@@ -1,8 +1,7 @@
-"""pvedaemon is killed (-9) at any moment of any task: the task is marked, nothing half-made stays, and a
-second try works.
+"""Tests killing pvedaemon during each kind of task: the task is marked, nothing is left, a retry works.
 
-The moments come from a seed that is printed; KVORUM_KILL_SEED replays one. Few for each kind of task, a long
-walk with KVORUM_SOAK=1; KVORUM_KILL_TIMES says how many.
+A printed seed chooses the moments; KVORUM_KILL_SEED sets it. Each kind of task is killed once, or 40 times
+with KVORUM_SOAK=1. KVORUM_KILL_TIMES overrides that number.
 """
 
 from __future__ import annotations
@@ -84,27 +83,27 @@ class Ended:
 
 @dataclass
 class Kind:
-    """One kind of task: how it is asked for, and what must be so afterwards."""
+    """One kind of task: its request, and the checks that follow it."""
 
     declared: str
     """The method, as ``VERB path``."""
     path: str
     body: dict[str, object]
     about_s: float
-    """About how long it takes; the daemon is killed within that."""
+    """The task's approximate duration. The daemon is killed within this time."""
     before: Callable[[Cluster, int], None] = lambda cluster, vmid: None
-    """Makes what the task needs; it must be there afterwards whatever a round before has left."""
+    """Creates what the task needs, whatever the previous round has left."""
     sound: Callable[[Cluster, int, bool], None] = lambda cluster, vmid, done: None
-    """Asserts that it is done, or nothing of it is (``done``: it must be)."""
+    """Asserts that the task is fully applied or not at all. With ``done``, it must be applied."""
     node: str = "n2"
     daemon: str = "n2"
-    """Whose pvedaemon is killed."""
+    """The node whose pvedaemon is killed."""
     settles_s: float = 0.0
-    """So long two nodes may take to agree after the daemon is back; alone, a node has cleaned up before."""
+    """The time for two nodes to agree after the restart. A single node has already cleaned up by then."""
 
 
 def ask(cluster: Cluster, kind: Kind, vmid: int, delay_s: float, kill: bool) -> Ended:
-    """Begin the task on its node, and kill the daemon a while later."""
+    """Starts the task on its node and, with ``kill``, kills the daemon after ``delay_s``."""
     verb, path = kind.declared.split()[0], kind.path.format(vmid=vmid)
     body = kind.body | {"vmid": vmid} if kind.path.endswith("/qemu") else kind.body
     body = {k: v.format(vmid=vmid) if isinstance(v, str) else v for k, v in body.items()}
@@ -113,7 +112,7 @@ def ask(cluster: Cluster, kind: Kind, vmid: int, delay_s: float, kill: bool) -> 
     return Ended(upid, status, tuple(log))
 
 
-# What is looked at
+# Checks
 
 
 def config(cluster: Cluster, vmid: int) -> str | None:
@@ -137,7 +136,7 @@ def disks(cluster: Cluster, vmid: int) -> set[str]:
 
 
 def assert_sound(cluster: Cluster, vmid: int) -> str | None:
-    """Nothing half: configuration and images agree, no lock, no QEMU that nobody knows, no note, no draft."""
+    """Asserts that configuration and images agree, with no lock, stray QEMU or unfinished operation."""
     text, found = config(cluster, vmid), disks(cluster, vmid)
     owner = (cluster.owner(vmid) or [""])[0]
     named = {
@@ -167,7 +166,7 @@ def assert_sound(cluster: Cluster, vmid: int) -> str | None:
 
 
 def whole(*needed: str) -> Callable[[Cluster, int, bool], None]:
-    """The configuration has these lines when it is done, and the guest had them or not before."""
+    """Returns a check that the guest is consistent, and has these settings if the task is done."""
 
     def check(cluster: Cluster, vmid: int, done: bool) -> None:
         text = assert_sound(cluster, vmid)
@@ -199,7 +198,7 @@ def power(state: str) -> Callable[[Cluster, int, bool], None]:
 
 
 def asleep(lies: bool) -> Callable[[Cluster, int, bool], None]:
-    """The guest lies on disk with its memory, off, or runs and nothing is kept; in the end as ``lies``."""
+    """Returns a check that the guest is fully hibernated or running; when done, hibernated if ``lies``."""
 
     def check(cluster: Cluster, vmid: int, done: bool) -> None:
         text = assert_sound(cluster, vmid)
@@ -215,7 +214,7 @@ def asleep(lies: bool) -> Callable[[Cluster, int, bool], None]:
 
 
 def at(*nodes: str) -> Callable[[Cluster, int, bool], None]:
-    """The guest is on one of these nodes, and on the last when it is done."""
+    """Returns a check that the guest is on one of these nodes, and on the last if the task is done."""
 
     def check(cluster: Cluster, vmid: int, done: bool) -> None:
         assert_sound(cluster, vmid)
@@ -225,7 +224,7 @@ def at(*nodes: str) -> Callable[[Cluster, int, bool], None]:
     return check
 
 
-# What the tasks need
+# Preparations
 
 
 def nothing(cluster: Cluster, vmid: int) -> None:
@@ -233,7 +232,7 @@ def nothing(cluster: Cluster, vmid: int) -> None:
 
 
 def kept(*, runs: bool, taken: bool) -> Callable[[Cluster, int], None]:
-    """A guest on n2 whose two disks have snapshots, and the snapshot ``one`` or not."""
+    """Returns a preparation: a guest on n2 with two qcow2 disks and, if ``taken``, the snapshot ``one``."""
 
     def prepare(cluster: Cluster, vmid: int) -> None:
         number = str(vmid)
@@ -253,7 +252,7 @@ def kept(*, runs: bool, taken: bool) -> Callable[[Cluster, int], None]:
 
 
 def snapshot(present: bool) -> Callable[[Cluster, int, bool], None]:
-    """The guest has the snapshot ``one`` on both disks or on none; in the end, as it is to be."""
+    """Returns a check that both disks or neither have the snapshot ``one``; when done, as in ``present``."""
 
     def check(cluster: Cluster, vmid: int, done: bool) -> None:
         text = assert_sound(cluster, vmid)
@@ -270,7 +269,7 @@ def snapshot(present: bool) -> Callable[[Cluster, int, bool], None]:
 
 
 def no_template(cluster: Cluster, vmid: int) -> None:
-    """A guest as ``stopped``, which no killed task has made a template before."""
+    """Like ``stopped``, but recreates the guest if an earlier round made it a template."""
     if "template: 1" in (config(cluster, vmid) or ""):
         cluster.remove(vmid)
     stopped(cluster, vmid)
@@ -285,7 +284,7 @@ def templated(cluster: Cluster, vmid: int, done: bool) -> None:
 
 
 def original(cluster: Cluster, vmid: int) -> None:
-    """No guest of the id, and another on n2 that it can be cloned from."""
+    """Frees the id, and prepares another guest on n2 to clone from."""
     cluster.remove(vmid)
     if cluster.owner(_ORIGINAL) != ["n2"]:
         disks = ("--scsi0", "local:0,import-from=/root/source.raw", "--scsi1", "local:0.01,format=qcow2")
@@ -297,7 +296,7 @@ _ORIGINAL = 8499
 
 
 def stopped(cluster: Cluster, vmid: int) -> None:
-    """A guest with two local disks on n2, that does not run."""
+    """Prepares a stopped guest with two local disks on n2."""
     if cluster.owner(vmid) != ["n2"] or (config(cluster, vmid) or "").count("\nscsi") != 2:
         cluster.remove(vmid)
         cluster.create("n2", vmid, "--scsi0", "local:0.01,format=qcow2", "--scsi1", "local:0.01",
@@ -313,14 +312,14 @@ def running(cluster: Cluster, vmid: int) -> None:
 
 
 def suspended(cluster: Cluster, vmid: int) -> None:
-    """A guest that lies on disk."""
+    """Prepares a hibernated guest."""
     if "lock: suspended" not in (config(cluster, vmid) or ""):
         running(cluster, vmid)
         cluster.say("n2", "qm", "suspend", str(vmid), "--todisk", "1", "--statestorage", "local")
 
 
 def movable_stopped(cluster: Cluster, vmid: int) -> None:
-    """A guest whose first disk is qcow2."""
+    """Prepares a stopped guest whose first disk is qcow2."""
     if f"vm-{vmid}-disk-0.qcow2," not in (config(cluster, vmid) or ""):
         cluster.remove(vmid)
     if "unused" in (config(cluster, vmid) or ""):
@@ -336,7 +335,7 @@ def movable(cluster: Cluster, vmid: int) -> None:
 def importable(cluster: Cluster, vmid: int) -> None:
     stopped(cluster, vmid)
     cluster.say("n2", "sh", "-c", _IMAGE)
-    # A round before may have added disks.
+    # An earlier round may have added disks.
     cluster.say("n2", "qm", "set", str(vmid), "--delete", "unused0,scsi2,scsi3", "--force", "1")
 
 
@@ -359,7 +358,7 @@ def source_volume(cluster: Cluster, vmid: int) -> None:
 
 
 def copied(cluster: Cluster, vmid: int, done: bool) -> None:
-    """The source alone, or both and the same; no note, and nobody who writes."""
+    """Asserts that the copy is absent or equals the source, with no record and no qemu-img left."""
     source, target = (f"n2:vm-{vmid}-disk-{number}.raw" for number in (5, 6))
     left = disks(cluster, vmid)
     assert left == {source, target} or (left == {source} and not done), left
@@ -371,7 +370,7 @@ def copied(cluster: Cluster, vmid: int, done: bool) -> None:
 
 
 def no_volume(cluster: Cluster, vmid: int, done: bool) -> None:
-    """The volume or nothing; a daemon killed between its two removals leaves the folder to the second try."""
+    """Asserts that the volume is intact or gone. An empty folder may remain until the retry."""
     if done:
         assert disks(cluster, vmid) == set()
     else:
@@ -389,7 +388,7 @@ def service(active: str) -> Callable[[Cluster, int, bool], None]:
 
 
 def cron(running: bool) -> Callable[[Cluster, int], None]:
-    """The lab's nodes have no cron: a unit of its name stands in."""
+    """Returns a preparation that installs a dummy cron unit, because the lab's nodes have no cron."""
     unit = "[Service]\nExecStart=/usr/bin/sleep infinity\n"
 
     def prepare(cluster: Cluster, vmid: int) -> None:
@@ -535,7 +534,7 @@ def test_no_declared_task_is_left_out() -> None:
 
 @pytest.fixture
 def vmid(cluster: Cluster) -> Iterator[int]:
-    """An id for a guest that is gone afterwards."""
+    """A guest id. The guest is removed after the test."""
     number = next(_NUMBERS)
     yield number
     cluster.lab.recover()
@@ -552,7 +551,7 @@ _NUMBERS = iter(range(8500, 8600))
 
 @pytest.mark.timeout(4 * 3600 if SOAK else 300)
 @pytest.mark.parametrize("name", KINDS)
-def test_a_task_whose_daemon_is_killed_is_marked_and_leaves_nothing_half(
+def test_a_task_whose_daemon_is_killed_is_marked_and_leaves_no_leftovers(
     cluster: Cluster, vmid: int, name: str
 ) -> None:
     kind, moments = KINDS[name], random.Random(f"{SEED} {name}")
@@ -577,7 +576,7 @@ def test_a_task_whose_daemon_is_killed_is_marked_and_leaves_nothing_half(
 
 
 def settled(cluster: Cluster, kind: Kind, vmid: int, done: bool) -> None:
-    """All is as it should be, at once or when the nodes have agreed."""
+    """Runs the kind's check, and retries until ``settles_s`` has passed."""
     end = time.monotonic() + kind.settles_s
     while True:
         try:
@@ -599,7 +598,7 @@ def begin_and_kill(cluster: Cluster, kind: Kind, vmid: int, delay_s: float) -> E
 
 
 def check_marked(cluster: Cluster, kind: Kind, ended: Ended) -> None:
-    """One end in the log, the same in the lists of the node and of the cluster."""
+    """Asserts that the log has one final line, and that the node's and cluster's lists have that status."""
     ends = [line for line in ended.log if line.startswith("TASK ")]
     assert len(ends) == 1 and ends[0] == ended.log[-1], ended
     if kind.daemon == kind.node:

@@ -1,4 +1,4 @@
-"""A day's work of a helpdesk, an auditor and two tenants: each may do its work, and nothing else."""
+"""Tests that a helpdesk, an auditor and two tenants can each do their typical work, and nothing else."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from test_access import Caller, log_in, with_ticket
 if TYPE_CHECKING:
     from lab_cluster import Cluster
 
-pytestmark = pytest.mark.timeout(300)  # it may be the one that has to form the cluster
+pytestmark = pytest.mark.timeout(300)  # this test may have to form the cluster first
 PASSWORD = "correct horse"
 HELPDESK, AUDITOR, ANNA, BEN = "helpdesk@pve", "auditor@pve", "anna@pve", "ben@pve"
 OWNER = "owner"
@@ -24,7 +24,7 @@ VM = "/nodes/{node}/qemu/{vmid}"
 DISK = "shared:1,format=qcow2"
 
 DAY: tuple[tuple[str, str, dict[str, str], set[str]], ...] = (
-    # verb and path, parameters, who may
+    # verb, path, parameters, allowed callers
     (
         "POST",
         "/nodes/{node}/qemu",
@@ -52,7 +52,7 @@ DAY: tuple[tuple[str, str, dict[str, str], set[str]], ...] = (
     ("POST", "/nodes/n3/qemu/{vmid}/status/stop", {}, {OWNER, HELPDESK}),
     ("DELETE", "/nodes/n3/qemu/{vmid}", {}, {OWNER}),
 )
-"""A tenant's day on its own guest. Who is not named is refused: first, so that nothing has changed then."""
+"""A tenant's calls on its own guest. Unlisted callers try first and must be refused."""
 NOBODY: tuple[tuple[str, str, dict[str, str]], ...] = (
     ("POST", "/access/users", {"userid": "eve@pve"}),
     ("PUT", "/access/acl", {"path": "/", "users": BEN, "roles": "PVEAuditor"}),
@@ -63,12 +63,12 @@ NOBODY: tuple[tuple[str, str, dict[str, str]], ...] = (
     ("GET", "/nodes/n1/journal", {}),
     ("POST", "/nodes/n1/termproxy", {}),
 )
-"""The administrators' work."""
+"""Calls that only administrators may make."""
 
 
 @dataclass
 class Day:
-    """One tenant's day, with the others beside it."""
+    """Runs ``DAY`` for one tenant, and tries each call with the other accounts too."""
 
     callers: dict[str, Caller]
     owner: str
@@ -77,7 +77,7 @@ class Day:
     wrong: list[str] = field(default_factory=list)
 
     def work(self) -> list[str]:
-        """Do everything; returns what was not as in the table."""
+        """Makes all calls, and returns the results that differ from the table."""
         for verb, path, form, may in DAY:
             where, given = path.format(**self.names), {k: v.format(**self.names) for k, v in form.items()}
             for who in sorted(self.callers.keys() - {self.owner} - may):
@@ -90,14 +90,14 @@ class Day:
 
     def expect(self, who: str, verb: str, path: str, form: dict[str, str], *, allowed: bool) -> None:
         status, reason, data = self.callers[who].ask(self.node, verb, path, form or None)
-        nothing = status == 200 and data == []  # a list leaves out what is not theirs
+        nothing = status == 200 and data == []  # a list omits what the caller may not see
         if status in (401, 403) if allowed else not (status == 403 or nothing):
             self.wrong.append(f"{who}: {verb} {path} {form}: {status} {reason}")
         if isinstance(data, str) and data.startswith("UPID:"):
-            self.end_of(self.callers[who], data)  # whatever becomes of it, it is not in the owner's way
+            self.end_of(self.callers[who], data)  # wait, so that it can't block the owner
 
     def do(self, verb: str, path: str, form: dict[str, str]) -> bool:
-        """The owner's own call, with its task."""
+        """Makes the call as the owner and waits for its task. Returns whether it succeeded."""
         owner = self.callers[self.owner]
         status, reason, data = owner.ask(self.node, verb, path, form or None)
         ended = str(reason)
@@ -112,7 +112,7 @@ class Day:
         return True
 
     def end_of(self, owner: Caller, upid: str) -> str:
-        """How a task ended."""
+        """Waits for a task and returns its exit status."""
         end, node = time.monotonic() + TASK_S, upid.split(":")[1]
         while time.monotonic() < end:
             state = owner.ask(self.node, "GET", f"/nodes/{node}/tasks/{upid}/status")[2]

@@ -1,4 +1,4 @@
-"""A node's shell over the API: root is logged in, on the node that was named, through another one."""
+"""Tests that the API opens a root shell on the requested node, through another node."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ async def _shell(cluster: Cluster) -> None:
             await shell.send_str(f"root@pam:{offer['ticket']}\n")
             assert await shell.receive_bytes() == b"OK"
             seen = b""
-            while b"root@n2" not in seen:  # what is typed before the prompt, login(1) throws away
+            while b"root@n2" not in seen:  # login(1) discards input before the prompt
                 seen += await shell.receive_bytes()
             typed = "echo $(id -un)+$(uname -n)+$((6 * 7))\n"
             await shell.send_str(f"1:80:24:0:{len(typed)}:{typed}")

@@ -1,4 +1,4 @@
-"""Thin disks: what a guest gives back (TRIM) is free on the storage again, and zeros take no room."""
+"""Tests thin disks: blocks that a guest discards (TRIM) or zeroes are freed on the storage."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MIB = 1 << 20
 BUSYBOX = "/bin/busybox"
 
 
-def test_what_a_guest_gives_back_is_free_on_the_storage(cluster: Cluster, guest: Maker) -> None:
+def test_blocks_that_a_guest_discards_are_freed_on_the_storage(cluster: Cluster, guest: Maker) -> None:
     vmid = guest(
         "n1", *GUEST_OS, "--agent", "1",
         "--virtio1", f"{SHARED}:0.1,format=qcow2,discard=on",
@@ -54,6 +54,6 @@ def test_what_a_guest_gives_back_is_free_on_the_storage(cluster: Cluster, guest:
 
 
 def _inside(cluster: Cluster, vmid: int, *argv: str) -> None:
-    """A program in the guest that must do."""
+    """Runs a program in the guest that must succeed."""
     ran = json.loads(cluster.say("n1", "qm", "guest", "exec", str(vmid), "--", *argv))
     assert ran.get("exitcode") == 0, (argv, ran)

@@ -1,7 +1,7 @@
-"""A rolling upgrade from the released version disturbs nobody, and everything stored opens whole afterwards.
+"""Tests that a rolling upgrade from the released version disturbs no guest and loses no stored data.
 
 Three nodes run the released package. While guests run and files are written, one node after the other gets
-the checkout's package as docs/upgrade.md says; the tests look at what was seen and at what is there.
+the checkout's package, as docs/upgrade.md describes. The tests check the observations and the final state.
 """
 
 from __future__ import annotations
@@ -46,19 +46,19 @@ from kvorum.store.cluster_log import MOST
 
 RELEASE = "kvorum_0.1.0_amd64.deb"
 SILENCE_S = 5.0
-"""So long may a guest be silent on a loaded machine, or a write wait on a node that is not being upgraded."""
+"""The longest that a guest may be silent on a loaded machine, or a write may wait outside an upgrade."""
 pytestmark = pytest.mark.timeout(900)
 
 
 def released() -> Path | None:
-    """The released package, in ``shared/released`` beside the repository or a folder that it is in."""
+    """Returns the released package from ``shared/released`` in a folder above the repository, or None."""
     places = (folder / "shared" / "released" / RELEASE for folder in Path(__file__).parents[2].parents)
     return next((place for place in places if place.is_file()), None)
 
 
 @dataclass
 class Seen:
-    """The upgraded cluster, and what was seen on the way."""
+    """The upgraded cluster, and the observations made during the upgrade."""
 
     world: World
     walker: Demonstration
@@ -76,7 +76,7 @@ class Seen:
 
 @pytest.fixture(scope="module")
 def old(make_module_lab: Callable[..., Lab]) -> World:
-    """A cluster of the released version, with what users have."""
+    """A cluster of the released version, with typical user data."""
     package = released()
     if package is None:
         pytest.skip(
@@ -123,7 +123,7 @@ def keep(world: World, vmid: int, watches: Watches) -> None:
 
 
 def upgrade_all(it: Seen, watches: Watches) -> None:
-    """One node after the other; guests move between old and new ones in both directions meanwhile."""
+    """Upgrades one node after the other, and migrates guests between old and new nodes in both directions."""
     walker = it.walker
     upgrade(it, "n1", walker.vmid)
     downgrade(it, "n1")
@@ -138,7 +138,7 @@ def upgrade_all(it: Seen, watches: Watches) -> None:
 
 
 def upgrade(it: Seen, node: str, vmid: int) -> None:
-    """Upgrade a node while a guest runs there, and ask each node for all others afterwards."""
+    """Upgrades a node while a guest runs on it, then checks that every node reaches all others."""
     cluster = it.world.cluster
     before = cluster.pid(node, vmid)
     it.upgrades[node].append(install(cluster, node, checkout()))
@@ -158,7 +158,7 @@ def downgrade(it: Seen, node: str) -> None:
 
 
 def reach_all(world: World) -> None:
-    """Each node shows its page, and answers for itself and all others."""
+    """Checks that each node serves its page and the status of every node."""
     for node in NODES:
         assert world.ask(node, "GET", "/")[0] == 200
         for other in NODES:
@@ -167,13 +167,13 @@ def reach_all(world: World) -> None:
 
 
 def move(it: Seen, source: str, target: str, watches: Watches) -> None:
-    """The counting guest, with its disk on the shared storage."""
+    """Migrates the counting guest, whose disk is on the shared storage."""
     leg = it.walker.migrate(source, target, watches)
     assert leg.good, leg
 
 
 def move_disks(it: Seen, source: str, target: str) -> None:
-    """The guest with local disks."""
+    """Migrates the guest with local disks."""
     it.world.cluster.say(
         source, "qm", "migrate", str(DISKS), target, "--online", "1", "--with-local-disks", "1"
     )
@@ -181,7 +181,7 @@ def move_disks(it: Seen, source: str, target: str) -> None:
 
 
 def break_off(it: Seen) -> None:
-    """Upgrade n3 in the middle of a migration; its new daemon has to see to what is left."""
+    """Upgrades n3 in the middle of a migration. Its new daemon has to clean up."""
     cluster = it.world.cluster
     pid = cluster.pid("n3", BROKEN)
     command = ("qm", "migrate", str(BROKEN), "n2", "--online", "1", "--with-local-disks", "1")
@@ -195,7 +195,7 @@ def break_off(it: Seen) -> None:
     it.broken_off = ended, cluster.lives("n3", pid) and qmp_status(cluster, "n3", BROKEN) == "running"
 
 
-def test_guests_run_on_as_the_same_processes_and_lose_no_count(seen: Seen) -> None:
+def test_guests_keep_their_processes_and_lose_no_count(seen: Seen) -> None:
     assert len(seen.processes) == 3
     assert {name: before for name, (before, _) in seen.processes.items()} == {
         name: after for name, (_, after) in seen.processes.items()
@@ -218,21 +218,21 @@ def test_the_cluster_takes_writes_all_the_time_and_keeps_them(seen: Seen) -> Non
 
 
 def during(one: Written, upgrades: list[tuple[float, float]]) -> bool:
-    """Whether the write met an upgrade of its own node."""
+    """Returns whether the write overlapped an upgrade of its own node."""
     return any(one.begun < end and one.ended > begin for begin, end in upgrades)
 
 
 @pytest.mark.parametrize("what", COMPARED)
-def test_what_was_stored_is_there_unchanged(seen: Seen, what: str) -> None:
+def test_stored_data_is_unchanged(seen: Seen, what: str) -> None:
     before, after = seen.before[what], seen.after[what]
     assert before
     assert {key: after.get(key) for key in before} == before
 
 
 def test_the_newest_entries_of_the_clusters_log_are_kept(seen: Seen) -> None:
-    """Each node keeps its newest ``MOST``; what came during the upgrade may have pushed older ones out.
+    """Each node keeps its newest ``MOST`` entries, so the upgrade may have pushed older ones out.
 
-    n1 went back to the released version in between, which forgets its entries at each restart.
+    n1 is left out: it ran the released version again, which loses its entries at each restart.
     """
     for node in ("n2", "n3"):
         before, after = (
@@ -243,7 +243,7 @@ def test_the_newest_entries_of_the_clusters_log_are_kept(seen: Seen) -> None:
         assert before and [key for key, when in before.items() if when > oldest and key not in after] == []
 
 
-def test_an_operation_under_way_when_the_old_daemon_ended_is_settled_by_the_new_one(seen: Seen) -> None:
+def test_the_new_daemon_cleans_up_an_operation_interrupted_by_the_upgrade(seen: Seen) -> None:
     told_of_its_end, runs_on = seen.broken_off
     assert told_of_its_end and runs_on
     cluster = seen.world.cluster
@@ -251,7 +251,7 @@ def test_an_operation_under_way_when_the_old_daemon_ended_is_settled_by_the_new_
     assert qmp_status(cluster, "n2", BROKEN) == "running"
 
 
-def test_snapshots_open_with_memory_and_without(seen: Seen) -> None:
+def test_old_snapshots_are_rolled_back_with_and_without_memory(seen: Seen) -> None:
     cluster, vmid = seen.world.cluster, seen.walker.vmid
     latest = wait_count(cluster, "n1", vmid)
     cluster.say("n1", "qm", "rollback", str(vmid), "disks", "--start", "1")
@@ -260,7 +260,7 @@ def test_snapshots_open_with_memory_and_without(seen: Seen) -> None:
     assert seen.world.counted_at_snapshot < wait_count(cluster, "n1", vmid) < latest
 
 
-def test_a_linked_clone_that_sleeps_wakes_where_it_was(seen: Seen) -> None:
+def test_a_hibernated_linked_clone_resumes_where_it_was(seen: Seen) -> None:
     cluster = seen.world.cluster
     assert cluster.status("n3", CLONE) == "stopped"
     cluster.say("n3", "qm", "resume", str(CLONE))
@@ -269,7 +269,7 @@ def test_a_linked_clone_that_sleeps_wakes_where_it_was(seen: Seen) -> None:
     assert "its disk" in cluster.fails("n3", "qm", "destroy", str(TEMPLATE))
 
 
-def test_a_pending_change_still_waits_and_disks_of_each_kind_hold_what_they_held(seen: Seen) -> None:
+def test_a_pending_change_and_the_disks_of_each_kind_are_preserved(seen: Seen) -> None:
     cluster = seen.world.cluster
     assert "new memory: 96" in cluster.say("n3", "qm", "pending", str(DISKS))
     cluster.say("n3", "qm", "stop", str(DISKS))
@@ -279,7 +279,7 @@ def test_a_pending_change_still_waits_and_disks_of_each_kind_hold_what_they_held
     assert "cur memory: 96" in cluster.say("n3", "qm", "pending", str(DISKS))
 
 
-def test_ticket_token_and_second_factor_from_before_count(seen: Seen) -> None:
+def test_old_tickets_tokens_and_second_factors_stay_valid(seen: Seen) -> None:
     world = seen.world
     for node in NODES:
         assert world.get(node, "/version")
@@ -294,7 +294,7 @@ def test_ticket_token_and_second_factor_from_before_count(seen: Seen) -> None:
     assert world.ask("n1", "GET", "/api2/json/version", **headers(done))[0] == 200
 
 
-def test_a_node_of_the_released_version_joins_by_an_old_token_and_is_named(seen: Seen) -> None:
+def test_a_node_of_the_released_version_joins_by_an_old_token_and_is_reported_as_outdated(seen: Seen) -> None:
     cluster = seen.world.cluster
     cluster.until("n2", "! pvecm status | grep 'different versions'")
     link = ("--link0", address(cluster.lab, "n4", 0), "--link1", address(cluster.lab, "n4", 1))

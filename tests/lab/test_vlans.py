@@ -1,6 +1,6 @@
-"""A real kernel gives guests' network cards the VLANs and rates of their configuration.
+"""Tests on a real kernel that guests' network cards get their configured VLANs and rate limits.
 
-What the kernel is asked for is tested in tests/unit/guests/test_vlan.py.
+tests/unit/guests/test_vlan.py tests the requests that we send to the kernel.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.timeout(600)
 ALL = range(1, 4095)
-CARDS = {  # options: the VLAN that the guest sees without a tag, and those with
+CARDS = {  # options: (the guest's untagged VLAN, its tagged VLANs)
     "bridge=vmbr0": (1, set(ALL) - {1}),
     "bridge=vmbr0,tag=20": (20, set()),
     "bridge=vmbr0,tag=20,trunks=20;30;40-42": (20, {30, 40, 41, 42}),
@@ -102,7 +102,7 @@ print(json.dumps({
 
 @dataclass(frozen=True)
 class Plugged:
-    """What the kernel says while all of ``CARDS`` are plugged in."""
+    """The observations made while all of ``CARDS`` are plugged in."""
 
     told: dict[str, Any]
 
@@ -113,7 +113,7 @@ class Plugged:
         return f"tap100i{list(CARDS).index(options)}"
 
     def heard(self, options: str) -> dict[str, list[int]]:
-        """Which cards got a frame that this one sent, and by which tags (0: none)."""
+        """Returns the cards that received this card's frame, with the tags that they saw (0: none)."""
         by_key = self.told["heard"][self.key(options)]
         return {each: by_key[self.key(each)] for each in CARDS if self.key(each) in by_key}
 
@@ -158,7 +158,7 @@ def test_on_another_bridge_a_tag_leads_into_a_bridge_of_that_vlan(plugged: Plugg
     assert plugged.heard(one) == {two: [0]} and plugged.heard(two) == {one: [0]}
 
 
-def test_a_rate_holds_both_ways(plugged: Plugged) -> None:
+def test_a_rate_limit_applies_in_both_directions(plugged: Plugged) -> None:
     assert plugged.told["one_way"] == []
     (shaper,) = (each for each in plugged.told["shaped"] if each["kind"] == "tbf")
     assert shaper["options"]["rate"] == 100_000, "bytes a second"

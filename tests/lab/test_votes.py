@@ -1,4 +1,4 @@
-"""Votes are changed by hand, as the how-to does, on real nodes."""
+"""Tests changing votes by editing corosync.conf on real nodes, as the manual describes."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ os.unlink(path + "~")
 
 
 def edit(node: str, votes: int, grow: int = 1) -> tuple[str, ...]:
-    """An edit in place, as nano does it."""
+    """Returns the command for an in-place edit, as nano makes it."""
     return ("python3", "-c", EDIT, CONF, node, str(votes), str(grow))
 
 
@@ -60,7 +60,7 @@ def formed(lab: Lab, *nodes: str) -> Cluster:
 
 
 def shows(cluster: Cluster, node: str, total: int, quorum: int, timeout_s: float = 10.0) -> None:
-    """Wait until a node's own corosync counts so."""
+    """Waits until a node's Corosync reports these total votes and this quorum."""
     said = f"^Total votes: *{total}$|^Quorum: *{quorum} "
     cluster.until(node, f"test $(corosync-quorumtool -s | grep -Ec '{said}') = 2", timeout_s)
 
@@ -77,7 +77,7 @@ def test_two_nodes_with_votes_two_and_one(make_lab: Callable[[Plan], Lab]) -> No
     cluster = formed(lab, "n1", "n2")
     assert "Two nodes without a third vote" in cluster.say("n1", "pvecm", "status")
 
-    # what is wrong is refused where the editor closes it, with the reason, and nothing changes
+    # an invalid edit is refused at close, with the reason, and changes nothing
     cluster.say("n1", "cp", CONF, f"{CONF}.bak")
     before = version(cluster, "n1")
     assert "Invalid argument" in cluster.fails("n1", *edit("n1", 2, grow=0))
@@ -89,7 +89,7 @@ def test_two_nodes_with_votes_two_and_one(make_lab: Callable[[Plan], Lab]) -> No
     cluster.until("n2", "pvecm status | grep -q 'n1: corosync.conf: config_version is'")
     shows(cluster, "n1", 2, 2)
 
-    # and what is right takes effect at once, on both
+    # a valid edit takes effect at once on both nodes
     cluster.say("n1", *edit("n1", 2))
     for node in ("n1", "n2"):
         shows(cluster, node, 3, 2, timeout_s=5)
@@ -97,18 +97,18 @@ def test_two_nodes_with_votes_two_and_one(make_lab: Callable[[Plan], Lab]) -> No
     said = cluster.say("n2", "pvecm", "status")
     assert "without it, the other nodes are read-only" in said and "the cluster keeps" not in said
 
-    # the line is named, and a file of the editor's own beside it is no trouble
+    # the error names the line, also if the editor writes a temporary file
     cluster.fails("n1", "sed", "-i", "s/  secauth: on/  secauth on/", CONF)
     cluster.until("n1", r"pvecm status | grep -Eq 'corosync.conf.* line [0-9]+: .secauth on.'")
 
-    # the node of two votes goes on alone
+    # the node with two votes keeps quorum alone
     lab.cut("n2")
     cluster.settled(["n1"])
     cluster.say("n1", "touch", "/etc/pve/alone")
 
-    # ... changes them again meanwhile, and who was off for that catches up when it is back
+    # it changes the votes again, and the other node catches up when it returns
     cluster.say("n1", "pvecm", "votes", "n1", "3")
-    shows(cluster, "n1", 3, 3)  # of those that are here
+    shows(cluster, "n1", 3, 3)  # the votes of the online nodes
     lab.power("n2")
     cluster.settled(["n1", "n2"])
     assert version(cluster, "n2") == version(cluster, "n1") == before + 2
@@ -126,7 +126,7 @@ def test_two_nodes_with_votes_two_and_one(make_lab: Callable[[Plan], Lab]) -> No
     for node in ("n1", "n2"):
         shows(cluster, node, 2, 2)
 
-    # the other node dies before that has held: what costs the quorum is taken back by itself
+    # the other node dies during the trial period: the change that costs quorum is reverted automatically
     lab.cut("n2")
     cluster.until("n1", f"grep -q 'config_version: {grown + 1}' /etc/corosync/corosync.conf", 60)
     shows(cluster, "n1", 2, 2)
@@ -140,8 +140,8 @@ def test_two_nodes_with_votes_two_and_one(make_lab: Callable[[Plan], Lab]) -> No
 
 @pytest.mark.skipif(not os.environ.get("KVORUM_SOAK"), reason="six nodes of the lab: with KVORUM_SOAK=1")
 @pytest.mark.timeout(600)
-def test_six_nodes_need_what_the_table_says(make_lab: Callable[[Plan], Lab]) -> None:
-    """Quorum of 2 to 6 nodes that join; the rings of ``test_votes_ring.py`` show the same in every run."""
+def test_quorum_of_two_to_six_nodes_matches_the_table(make_lab: Callable[[Plan], Lab]) -> None:
+    """Checks the quorum after each join. ``test_votes_ring.py`` checks the same on a ring in every run."""
     cluster = formed(make_lab(Plan(6)), "n1")
     names = ["n1"]
     for count, quorum in ((2, 2), (3, 2), (4, 3), (5, 3), (6, 4)):

@@ -1,4 +1,4 @@
-"""Votes on real corosync and a real /etc/pve: edits refused, taken, and taken back; quorum by votes."""
+"""Tests vote changes on real Corosync and /etc/pve: refused, applied and reverted edits, and the quorum."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def local(it: Followed, number: int) -> Configuration:
     return Configuration.read((it.ring.nodes[number].directory / "etc" / "corosync.conf").read_text())
 
 
-def test_an_edit_is_refused_or_in_force_on_all_nodes_and_who_was_off_is_thrown_out(two: Followed) -> None:
+def test_an_edit_is_refused_or_applied_everywhere_and_an_outdated_node_is_rejected(two: Followed) -> None:
     refused = two.edit(1, "n1", 2, grow=0)
     assert refused.returncode != 0 and "Invalid argument" in refused.stderr
     assert "config_version is 1" in two.says(1, "note")
@@ -54,7 +54,7 @@ def test_an_edit_is_refused_or_in_force_on_all_nodes_and_who_was_off_is_thrown_o
     assert local(two, 2).config_version == 2
 
 
-def test_a_version_that_costs_quorum_is_taken_back(two: Followed) -> None:
+def test_a_version_that_costs_quorum_is_reverted(two: Followed) -> None:
     assert two.edit(1, "n1", 2).returncode == 0
     two.follows([1, 2], 2)
     assert two.edit(2, "n1", 1).returncode == 0
@@ -68,7 +68,7 @@ def test_a_version_that_costs_quorum_is_taken_back(two: Followed) -> None:
     two.says(1, "note version 3 of corosync.conf was reverted")
 
 
-def test_addresses_that_were_changed_by_hand_on_all_nodes_come_into_the_store(two: Followed) -> None:
+def test_addresses_changed_by_hand_on_all_nodes_are_copied_into_the_store(two: Followed) -> None:
     """As guides describe it: the file is edited on each node, then corosync is restarted."""
     moved = Configuration.read(local(two, 1).text.replace("10.77.0.", "10.78.0.")).bumped().text
     for number, node in two.ring.nodes.items():
@@ -83,11 +83,11 @@ def test_addresses_that_were_changed_by_hand_on_all_nodes_come_into_the_store(tw
     until = time.monotonic() + 40
     while {two.stored(number) for number in two.ring.nodes} != {moved}:
         assert time.monotonic() < until, two.stored(1)
-        time.sleep(0.05)  # the file is seen from outside of its namespace, where it tells no change
+        time.sleep(0.05)  # poll: the file gives no event outside its namespace
     two.follows([1, 2], 2)
 
 
-def test_the_quorum_table_is_votequorums_own() -> None:
+def test_our_quorum_table_matches_votequorum() -> None:
     """One cluster that grows from 2 to 6 nodes; each node joins a corosync that lists it already."""
     with corosync_ring(6, start=False) as ring:
         every = dict(ring.nodes)

@@ -1,4 +1,4 @@
-"""The kernel's own watchdog (softdog) resets a node whose HA manager died or hangs, and no other."""
+"""Tests that the kernel's watchdog (softdog) resets a node only if its feeder dies, hangs or asks for it."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ print(state.read_text().strip())
         pytest.param(3600, "watchdog.reset(); signal.pause()", id="told to"),
     ],
 )
-def test_the_machine_is_reset_when_its_feeder_is(machine: Vm, seconds: int, end: str) -> None:
+def test_the_machine_is_reset_when_its_feeder_dies_hangs_or_asks(machine: Vm, seconds: int, end: str) -> None:
     machine.run("tee", "/tmp/feeder.py", input=OPEN + end)
     machine.shell(f"/usr/lib/kvorum/bin/python /tmp/feeder.py {seconds} >/dev/null 2>&1 &")
     assert machine.ended(120) == "guest-reset"
