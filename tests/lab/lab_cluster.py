@@ -79,6 +79,10 @@ class Cluster:
         done = self.run(node, "timeout", str(timeout_s), "sh", "-c", looped, timeout_s=timeout_s + 10)
         assert done.returncode == 0, f"{node}: '{script}' did not come within {timeout_s:g} s: {done}"
 
+    def until_gone(self, node: str, *patterns: str, timeout_s: float = 30.0) -> None:
+        """Wait until no file in a node matches any of these shell patterns."""
+        self.until(node, f"! ls -d {' '.join(patterns)} 2>/dev/null | grep -q .", timeout_s)
+
     # the cluster
 
     def settled(self, nodes: Iterable[str] = NODES, timeout_s: float = 60.0) -> None:

@@ -115,5 +115,5 @@ def test_linked_clones_run_on_any_node_and_block_their_templates_removal(
     for copy in (here, there):
         cluster.remove(copy)
     cluster.say("n1", "qm", "destroy", number)
-    cluster.until("n1", f"! ls -d /mnt/shared/images/{vmid} 2>/dev/null")
+    cluster.until_gone("n1", f"/mnt/shared/images/{vmid}")
     assert started(cluster, "n1", whole) > 0

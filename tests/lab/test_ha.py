@@ -65,7 +65,7 @@ def test_a_move_by_qm_goes_through_ha(ha: Cluster) -> None:
     target = "n2" if node != "n2" else "n3"
     ha.say(node, "qm", "migrate", str(VMID), target, "--online", "1")
     ha.until(target, f"qm status {VMID} | grep -q running", timeout_s=60)
-    ha.until(node, f"! ls /run/qemu-server/{VMID}.pid 2>/dev/null")
+    ha.until_gone(node, f"/run/qemu-server/{VMID}.pid")
     assert runs_on(ha) == [target]
 
 
@@ -98,7 +98,7 @@ def back(cluster: Cluster) -> None:
         assert time.monotonic() < end
         time.sleep(0.2)
     cluster.settled(timeout_s=90)
-    cluster.until("n1", "! ls /etc/pve/ha/fence/* 2>/dev/null", timeout_s=60)
+    cluster.until_gone("n1", "/etc/pve/ha/fence/*", timeout_s=60)
     cluster.until("n1", f"ha-manager status | grep -q 'vm:{VMID} .*, started)'", timeout_s=90)
     while not (found := runs_on(cluster)):  # the node that was reset is about to start it
         assert time.monotonic() < end + 90

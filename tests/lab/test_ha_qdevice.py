@@ -55,5 +55,5 @@ def test_the_guest_of_a_dead_node_starts_on_the_other(pair: Cluster) -> None:
     pair.say("n1", "systemctl", "enable", "-q", "--now", "pve-ha-lrm")
     pair.settled(("n1", "n2"), timeout_s=90)
     assert pair.say("n2", "ls", MARK), "the watchdog reset the node that was never away"
-    pair.until("n2", "! ls /etc/pve/ha/fence/* 2>/dev/null", timeout_s=60)
+    pair.until_gone("n2", "/etc/pve/ha/fence/*", timeout_s=60)
     assert not pair.traces("n1", VMID)

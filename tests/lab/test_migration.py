@@ -31,7 +31,7 @@ def move(cluster: Cluster) -> Callable[..., str]:
         assert re.search(r"migration finished .*downtime \d+ ms", text)
         assert cluster.owner(vmid) == [target]
         assert cluster.status(target, vmid) == "running"
-        cluster.until(source, f"! ls /run/qemu-server/{vmid}.pid 2>/dev/null")  # the command does not wait
+        cluster.until_gone(source, f"/run/qemu-server/{vmid}.pid")  # the command does not wait
         assert not cluster.lives(source, pid)
         assert qmp_status(cluster, target, vmid) == "running"
         return text
@@ -221,7 +221,7 @@ def test_the_guest_stays_at_the_source_when_the_target_dies_midway(
     assert cluster.lives("n1", pid)
     cluster.lab.power("n2")
     cluster.settled()
-    cluster.until("n2", f"! ls /var/lib/vz/images/{vmid} /var/lib/kvorum/incoming/{vmid}.json 2>/dev/null")
+    cluster.until_gone("n2", f"/var/lib/vz/images/{vmid}", f"/var/lib/kvorum/incoming/{vmid}.json")
     stays(cluster, vmid, pid, "n2")
     command = command[:-2]
     cluster.say("n1", *command)
@@ -303,7 +303,7 @@ def test_a_daemon_killed_in_the_middle_costs_at_most_the_migration(
     cluster.until("n1", f"! grep -q lock /etc/pve/nodes/*/qemu-server/{vmid}.conf", 60)
     (owner,) = cluster.owner(vmid)
     other = "n2" if owner == "n1" else "n1"
-    cluster.until(other, f"! ls /var/lib/vz/images/{vmid} /run/qemu-server/{vmid}.pid 2>/dev/null", 60)
+    cluster.until_gone(other, f"/var/lib/vz/images/{vmid}", f"/run/qemu-server/{vmid}.pid", timeout_s=60)
     assert qmp_status(cluster, owner, vmid) == "running"
     assert cluster.traces(other, vmid) == []
     if owner == "n1":

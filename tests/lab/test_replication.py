@@ -100,7 +100,7 @@ def test_a_guest_that_writes_is_replicated_and_does_not_notice_the_targets_death
         print("slowest write", cluster.say("n1", "cat", "/run/slowest-write"), "s")
     assert "yes" in cluster.say("n1", "pvesr", "list") and "OK" in cluster.say("n1", "pvesr", "status")
     cluster.say("n1", "pvesr", "delete", job)
-    cluster.until("n2", f"! ls /var/lib/vz/images/{vmid}/*replica* 2>/dev/null")
+    cluster.until_gone("n2", f"/var/lib/vz/images/{vmid}/*replica*")
     cluster.until("n1", f"! grep -q {job} /etc/pve/replication.cfg")
 
 

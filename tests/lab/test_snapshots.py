@@ -63,7 +63,7 @@ def test_a_hibernated_guest_resumes_where_it_was(cluster: Cluster, guest: Maker)
     cluster.say("n1", "qm", "start", number)
     cluster.say("n1", "qm", "suspend", number, "--todisk", "1", "--statestorage", "local")
     cluster.say("n1", "qm", "destroy", number)
-    cluster.until("n1", f"! ls -d {images} 2>/dev/null")
+    cluster.until_gone("n1", images)
 
 
 def test_a_running_guest_is_rolled_back_with_and_without_memory(cluster: Cluster, guest: Maker) -> None:
@@ -117,4 +117,4 @@ def test_a_running_guest_is_rolled_back_with_and_without_memory(cluster: Cluster
     assert "parent" not in cluster.say("n1", "pvesh", "get", f"{base}/two/config")
     cluster.say("n1", "qm", "stop", number)
     cluster.say("n1", "qm", "destroy", number)
-    cluster.until("n1", f"! ls -d /mnt/shared/images/{vmid} 2>/dev/null")
+    cluster.until_gone("n1", f"/mnt/shared/images/{vmid}")

@@ -95,7 +95,7 @@ def test_a_guest_runs_on_all_kinds_and_its_disks_are_resized_and_destroyed(
     kinds.say("n1", "qm", "stop", str(vmid))
     for n in range(3):
         kinds.say("n1", "qm", "disk", "resize", str(vmid), f"scsi{n}", "+1M")
-        assert f"scsi{n}: " in kinds.say("n1", "qm", "config", str(vmid))
+        assert re.search(rf"^scsi{n}: .*size=17M", kinds.say("n1", "qm", "config", str(vmid)), re.M)
     assert left(kinds, "n1", vmid)
     kinds.say("n1", "qm", "destroy", str(vmid))
     assert left(kinds, "n1", vmid) == []
@@ -202,7 +202,7 @@ def test_snapshots_rollbacks_and_clones_of_a_real_guest_on_btrfs_and_zfs(
             kinds.remove(int(clone))
     kinds.say("n1", "qm", "destroy", number)
     for each in (vmid, *map(int, clones)):
-        kinds.until("n1", f"! ls -d /mnt/btrfs/images/{each} /tank/*-{each}-* 2>/dev/null", 30)
+        kinds.until_gone("n1", f"/mnt/btrfs/images/{each}", f"/tank/*-{each}-*")
         assert left(kinds, "n1", each) == []
 
 

@@ -190,7 +190,7 @@ def break_off(it: Seen) -> None:
         upgrade(it, "n3", DISKS)
         ended = migration.end() != 0
     cluster.until("n3", f"! grep -q lock /etc/pve/nodes/n3/qemu-server/{BROKEN}.conf", 60)
-    cluster.until("n2", f"! ls /var/lib/vz/images/{BROKEN} /run/qemu-server/{BROKEN}.pid 2>/dev/null", 60)
+    cluster.until_gone("n2", f"/var/lib/vz/images/{BROKEN}", f"/run/qemu-server/{BROKEN}.pid", timeout_s=60)
     assert cluster.traces("n2", BROKEN) == []
     it.broken_off = ended, cluster.lives("n3", pid) and qmp_status(cluster, "n3", BROKEN) == "running"
 
