@@ -45,7 +45,7 @@ def all_on(size: int = 3) -> list[str]:
 
 
 class Outcome(NamedTuple):
-    """What became of the guests."""
+    """The result of a scenario."""
 
     ends: dict[str, str]
     """Each guest's state and node at the end."""

@@ -1,7 +1,9 @@
-"""Is the history of one register linearizable? After Wing & Gong (1993) with Lowe's memory of visited states.
+"""Checks whether the history of one register is linearizable.
 
-An operation that was never answered, or whose outcome is unknown, may have taken effect at any time after it
-was asked, or never. One that was refused had no effect and is left out by the caller.
+The algorithm is that of Wing & Gong (1993), with Lowe's cache of visited states.
+
+An operation without an answer, or with an unknown outcome, may have taken effect at any time after its start,
+or never. A refused operation had no effect, and the caller leaves it out.
 """
 
 from __future__ import annotations
@@ -12,24 +14,24 @@ from typing import Literal
 
 
 class Undecided(Exception):
-    """The history has too many operations at the same time."""
+    """The history has too many concurrent operations."""
 
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """One operation on the register; times in seconds, ``end`` is ``None`` when nobody knows."""
+    """One operation on the register. Times are in seconds; ``end`` is ``None`` if the outcome is unknown."""
 
     kind: Literal["write", "read", "swap", "failed swap"]
     start: float
     end: float | None
     value: str | None = None
-    """What was written, or what a read saw (``None``: nothing was there)."""
+    """The value that was written or read (``None``: the register was empty)."""
     expected: str | None = None
-    """What a swap wanted to find; a failed swap found something else."""
+    """The value that a swap expected. A failed swap found another one."""
 
 
 def _effect(operation: Operation, state: str | None) -> tuple[bool, str | None]:
-    """Whether the operation may happen in this state, and the state after it."""
+    """Returns whether the operation is possible in this state, and the state after it."""
     match operation.kind:
         case "write":
             return True, operation.value
@@ -42,9 +44,9 @@ def _effect(operation: Operation, state: str | None) -> tuple[bool, str | None]:
 
 
 def linearizable(history: Iterable[Operation], final: str | None, limit: int = 5_000) -> bool:
-    """Whether some order explains all answers and ends with ``final``.
+    """Returns whether some order of the operations explains all answers and ends with ``final``.
 
-    Raises ``Undecided`` after ``limit`` visited states: then nothing is shown.
+    Raises ``Undecided`` after ``limit`` visited states, which proves nothing either way.
     """
     operations = _relevant(sorted(history, key=lambda op: op.start), final)
     answered = sum(1 << i for i, op in enumerate(operations) if op.end is not None)
@@ -61,7 +63,7 @@ def linearizable(history: Iterable[Operation], final: str | None, limit: int = 5
         if len(seen) > limit:
             raise Undecided(f"{len(operations)} operations are too many to decide")
         left = everything & ~done
-        # Whatever is next began before any operation that is still to come had ended.
+        # The next operation must have started before any remaining operation ended.
         bound = min((op.end for i, op in enumerate(operations) if left >> i & 1 and op.end is not None),
                     default=float("inf"))  # fmt: skip
         following: list[tuple[float, int, str | None]] = []
@@ -73,14 +75,17 @@ def linearizable(history: Iterable[Operation], final: str | None, limit: int = 5
                 if possible:
                     end = operation.end if operation.end is not None else float("inf")
                     following.append((end, i, after))
-        # What must end first is tried first.
+        # Try the operation that ends earliest first.
         following.sort(key=lambda one: (-one[0], one[1]))
         stack += [(done | 1 << i, after) for _, i, after in following]
     return False
 
 
 def _relevant(operations: Sequence[Operation], final: str | None) -> Sequence[Operation]:
-    """Without what may never have happened and nobody saw; a failed swap may have seen anything."""
+    """Drops unanswered operations whose value was never observed.
+
+    Drops nothing if there is a failed swap, because that swap may have observed any value.
+    """
     if any(op.kind == "failed swap" for op in operations):
         return operations
     seen = {final, *(op.value for op in operations if op.kind == "read")}

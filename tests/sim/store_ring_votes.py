@@ -1,11 +1,13 @@
-"""The world with QNetd's ffsplit as it is, and votes that count for the ring they were given for.
+"""Extends the store's simulation with QNetd's ffsplit algorithm, whose votes are valid for one ring.
 
-What Corosync and QNetd do (docs/design/cluster.md has an example): a ring's membership is whole only
-when the QDevice has answered for that ring, or ``sync_timeout`` took its vote away. ffsplit gives the vote to
-one partition, and only after every connected node of the others was told No and has said so. Who lost the way
-to QNetd may keep the vote in the ring it was given for, for D, and has No before it can be given it again.
-So the vote counts at once when Corosync says it for this very ring, and after D + T where it can't say so:
-the store's group changed within a ring.
+Corosync and QNetd behave as follows (docs/design/cluster.md has an example). A ring's membership is complete
+only when the QDevice has answered for that ring, or ``sync_timeout`` has removed its vote. ffsplit gives the
+vote to one partition, and only after every connected node of the other partitions has acknowledged its No. A
+node that loses its connection to QNetd may keep the vote in the same ring for D seconds. It gets a No before
+it can get the vote again.
+
+So the vote counts at once if Corosync reports it for the current ring. If the store's group changes within a
+ring, Corosync reports nothing, and the vote counts after D + T.
 """
 
 from __future__ import annotations
@@ -22,20 +24,23 @@ Ring = tuple[int, int]
 
 @dataclass
 class Word:
-    """What one node's Corosync said last, and what its store made of it."""
+    """The votes that one node's Corosync has reported, and the store's view of them."""
 
     said: deque[tuple[int, Ring]] = field(default_factory=deque)
     """(vote, ring) on the way to the store, in order."""
     losing: bool = False
-    """It has no way to QNetd, and did not notice yet."""
+    """The node has lost its connection to QNetd and has not noticed yet."""
     heard: Ring | None = None
-    """The ring for which the store heard the vote."""
+    """The ring for which the store received the vote."""
     ring: Ring | None = None
-    """The ring that the store was told of."""
+    """The last ring that was reported to the store."""
 
 
 class RingVotes(World):
-    """``nacks_first`` off: a QNetd that gives the vote away before the others know (as lms does)."""
+    """The world with ffsplit.
+
+    With ``nacks_first`` off, QNetd reassigns the vote before the other nodes know of it, as lms does.
+    """
 
     nacks_first = True
 
@@ -43,12 +48,12 @@ class RingVotes(World):
         super().__init__(seed, size=size, qdevice=qdevice)
         self.words = {node: Word() for node in self.nodes}
         self.away = self.random.choice((0.0, 0.1, 0.4))
-        """How often a node has no way to QNetd."""
+        """The probability that a node can't reach QNetd."""
         self.fickle = self.random.choice((0.0, 0.4))
-        """How often QNetd decides anew before all is settled."""
+        """The probability that QNetd decides again before its last decision has settled."""
 
     def step(self) -> None:
-        """Much of what turns on the vote, less of the rest."""
+        """Takes one random step, and favours the events that depend on the vote."""
         self.advance(self.random.uniform(0.1, 1.5) if self.random.random() < 0.05 else 0.01)
         roll = self.random.random()
         alive = self.alive()
@@ -71,7 +76,7 @@ class RingVotes(World):
                 self.request(node, "own")
 
     def split(self) -> None:
-        """Two halves, or all together again."""
+        """Splits the network into two halves, or heals it."""
         ids = sorted(node.id for node in self.nodes.values() if node.powered)
         if len(self.sides) > 1 and self.random.random() < 0.5:
             self.reform([frozenset(ids)])
@@ -101,7 +106,7 @@ class RingVotes(World):
             self.say(node, 0)
 
     def grant(self, grant: int, chosen: frozenset[int], reaching: set[int]) -> None:
-        """The membership is stable once the side's ring has formed; ffsplit waits for that."""
+        """Grants the vote once the side's ring has formed, because ffsplit waits for a stable membership."""
         if grant != self.grants or chosen not in self.sides:
             return
         there = [self.nodes[n] for n in sorted(chosen) if self.nodes[n].powered]
@@ -132,7 +137,7 @@ class RingVotes(World):
         super().configure(group, ring)
 
     def without_answer(self, node: Node, ring: Ring) -> None:
-        """``sync_timeout``: nobody answered for this ring."""
+        """Removes the vote after ``sync_timeout`` if QNetd has not answered for this ring."""
         if node.ring == ring and self.answered_for.get(node.id) != ring:
             self.say(node, 0)
 
@@ -141,7 +146,7 @@ class RingVotes(World):
         return self.__dict__.setdefault("_answered_for", {})
 
     def say(self, node: Node, vote: int) -> None:
-        """Corosync tells its clients, who hear it in order and some time later."""
+        """Reports a vote to Corosync's clients, which receive it in order and with a delay."""
         word = self.words[node.id]
         word.losing = False
         node.qdevice = vote
@@ -150,7 +155,7 @@ class RingVotes(World):
         life = node.life
         self.later(self.random.choice((0.0, 0.01, 0.3)), lambda: self.hear(node, life))
 
-    # The store, as CorosyncGroup tells it
+    # The store, as CorosyncGroup informs it
 
     def hear(self, node: Node, life: int) -> None:
         if node.replica is None or node.life != life or node.frozen:

@@ -1,14 +1,15 @@
-"""Replicas over a model of Corosync, with time: crashes, freezes, partitions, bad disks and a QDevice.
+"""Simulates the store's replicas on a model of Corosync.
 
-The model keeps what CPG promises and no more: messages of one ring arrive in one order; members that stay
-together deliver the same messages before the next ring; a side that is cut off may miss the others' last
-messages but not its own; what was not ordered yet goes out in the next ring. Who leaves or joins the group
-does so within the ring. A crashed node loses what was not synced.
+The model has time, crashes, freezes, partitions, bad disks and a QDevice. It guarantees only what CPG
+guarantees. Messages of one ring arrive in one order. Members that stay together deliver the same messages
+before the next ring. A side that is cut off may miss the last messages of the others, but not its own.
+Messages that were not ordered yet are sent in the next ring. A process joins or leaves the group without a
+new ring. A crashed node loses the records that it has not synced.
 
 Datagrams bypass that order: they arrive late, out of order, twice or never, also across rings.
 
-A ring takes up to T to form. The QDevice gives its vote to any side, or none, as it likes; who lost it may
-believe for D that it still has it. A process that is not frozen handles what is there within a second.
+A ring takes up to T to form. The QDevice gives its vote to an arbitrary side, or to none. A node that has
+lost the vote may still count it for D. A process that is not frozen handles its events within a second.
 """
 
 from __future__ import annotations
@@ -84,12 +85,12 @@ STEPS = 400
 LEASES = ("a",)
 LEASE_SECONDS = (1.5, 3.0, 5.0)
 CLAIMS_FROM = 1_000_000
-"""Where the numbers of claims begin."""
+"""The first request number of lease claims."""
 SHARED = tuple(f"shared/{number}" for number in range(6))
 
 
 class Disk:
-    """What survives a crash."""
+    """The state that survives a crash."""
 
     def __init__(self) -> None:
         self.stored = Stored(tree=Tree())
@@ -106,7 +107,7 @@ class Disk:
 
 @dataclass(frozen=True, slots=True)
 class Arrival:
-    """An event of the group on its way to a node; ``number`` and ``sender`` are 0 for a change of members."""
+    """A group event on its way to a node. ``number`` and ``sender`` are 0 for a membership change."""
 
     number: int
     sender: int
@@ -126,7 +127,7 @@ class Node:
     joined: bool = False
     frozen: bool = False
     stalled: bool = False
-    """Its ring is being formed: nothing is ordered."""
+    """The node's ring is being formed, so no messages are ordered."""
     ring: tuple[int, int] = (0, 0)
     formed: frozenset[int] = frozenset()
     group: frozenset[int] = frozenset()
@@ -138,21 +139,21 @@ class Node:
     told_full: bool = False
     told: float = 0.0
     rate: float = 1.0
-    """How fast its clock runs."""
+    """The speed of the node's clock."""
     timer: tuple[float, int] | None = None
     qdevice: int = 0
     settle_at: float | None = None
     carried_out: set[tuple[str, bytes]] = field(default_factory=set)
-    """What its present history has done, as far as this life has seen it done."""
+    """The writes of the current history that the node has seen since its start."""
     seen: dict[str, str | None] = field(default_factory=dict)
-    """The files as this life has been told of them."""
+    """The files as the replica has reported them since its start."""
     shared: dict[int, dict[str, str | None]] = field(default_factory=dict)
-    """The shared files at each version this life has seen."""
+    """The shared files at each version that the node has seen since its start."""
 
 
 @dataclass
 class Right:
-    """A lease as its owner believes to have it, in the world's time."""
+    """A lease as its owner sees it. ``until`` is in the world's time."""
 
     name: str
     owner: str
@@ -172,8 +173,10 @@ class Asked:
     outcome: Outcome | None = None
     seen: str | None = None
     never_was: bool = False
-    """Whether a swap was refused since it expected what was dropped, whose like is there again: the same
-    request's, carried out anew. To the checker both are one, so it is told nothing of the swap."""
+    """Whether a swap was refused because it expected a rolled-back write that was then applied again.
+
+    The checker can't distinguish the two writes, so the swap is left out of its history.
+    """
 
 
 class World:
@@ -189,11 +192,11 @@ class World:
         for node in self.nodes.values():
             node.rate = self.random.uniform(0.99, 1.01)
         self.jumps = self.random.choice((0.03, 0.06, 0.2))
-        """How often a second passes between two steps rather than a hundredth."""
+        """The probability that about a second passes between two steps, instead of a hundredth."""
         self.busy = self.random.choice((0.05, 0.15, 0.5))
-        """How often a node that does something is asked for a change."""
+        """The probability that the node of a step gets a request."""
         self.deaf = self.random.choice((0.0, 0.1, 0.5, 1.0))
-        """How often a datagram is lost."""
+        """The probability that a datagram is lost."""
         self.without_datagrams: frozenset[int] = frozenset()
         """The nodes that can't send or receive datagrams."""
         self.now = 0.0
@@ -210,7 +213,7 @@ class World:
         self._order = itertools.count()
 
     def begin(self) -> None:
-        """All start together and write."""
+        """Starts all nodes together and checks that they become writable."""
         for node in self.nodes.values():
             self.start(node)
         self.reform([frozenset(self.nodes)])
@@ -232,7 +235,7 @@ class World:
             self.keep_pace(node)
 
     def keep_pace(self, node: Node) -> None:
-        """What a node that is not frozen does in time, come what may."""
+        """Handles a node's overdue events, so that it lags only while it is frozen."""
         while node.outbox and not node.stalled and self.now - node.outbox[0][1] > LAG_SECONDS:
             self.order(node)
         if node.frozen:
@@ -251,7 +254,7 @@ class World:
             node.ballot = Ballot(node.votes, self.total, node.qdevice, bool(node.qdevice))
             self.feed(node, BallotChanged(node.ballot))
 
-    # What nodes do
+    # Actions of the nodes
 
     def tell_time(self, node: Node) -> None:
         assert node.replica is not None
@@ -259,14 +262,14 @@ class World:
         self.carry_out(node, node.replica.step(Clock(self.now * node.rate, self.now)))
 
     def feed(self, node: Node, event: Event) -> None:
-        """As the host does: the time first, when it was not told lately."""
+        """Passes an event to the replica. Like the driver, it first passes the time if a tick is due."""
         assert node.replica is not None
         if self.now - node.told >= TICK_SECONDS:
             self.tell_time(node)
             if not node.joined and isinstance(event, Deliver | MembersChanged):
                 return
         if isinstance(event, MembersChanged):
-            # The vote itself is told by an event of its own, and not lost here if it changed meanwhile.
+            # A separate event reports the vote, so a vote that has changed meanwhile is not lost here.
             node.ballot = Ballot(node.votes, self.total, node.ballot.qdevice)
             node.settle_at = self.now + SETTLE_SECONDS if node.ballot.qdevice else None
         self.carry_out(node, node.replica.step(event))
@@ -289,7 +292,7 @@ class World:
                 case Answer():
                     self.answered(node, effect)
                 case Changed(version, changes):
-                    # Not from the tree: it is ahead of the first of several changes in one message.
+                    # Don't read the tree: it already has all changes of a message when the first is reported.
                     node.seen |= {change.path: _text(change.file) for change in changes}
                     node.shared[version] = {path: node.seen.get(path) for path in SHARED}
                 case StatusChanged(status):
@@ -307,7 +310,7 @@ class World:
                     raise AssertionError(text)
 
     def send_datagram(self, node: Node, to: Node, data: bytes) -> None:
-        """Past the order: a datagram, which may overtake all else, come twice, or be lost."""
+        """Sends a datagram, which may overtake all other messages, arrive twice, or be lost."""
         life = to.life
 
         def arrive() -> None:
@@ -324,7 +327,7 @@ class World:
             self.later(self.random.choice((0.0, 0.01, 0.01, 0.1, 3.0)), arrive)
 
     def watch_oldest(self, node: Node, life: int, number: int, seconds: float) -> None:
-        """As the host does: less and less often, while the request waits."""
+        """Reports a waiting request as overdue, at doubling intervals, as the driver does."""
         if node.life == life and node.replica is not None and self.asked[number].outcome is None:
             if not node.frozen:
                 self.feed(node, RequestOverdue())
@@ -332,7 +335,7 @@ class World:
 
     def check_once(self, node: Node, record: Record) -> None:
         if record.origins is not None and record.changes:
-            node.carried_out.clear()  # took over another history
+            node.carried_out.clear()  # the node has adopted another history
         for change in record.changes if record.origin is not None else ():
             if change.file is not None:
                 key = (change.path, change.file.data)
@@ -391,7 +394,7 @@ class World:
         return number
 
     def claim(self, node: Node) -> None:
-        """Ask for a lease, or for more of it, or let it go; who holds one may outlive its store."""
+        """Acquires, renews or releases a lease. A lease's holder may outlive its store."""
         number = CLAIMS_FROM + len(self.claims)
         name, owner = self.random.choice(LEASES), f"n{node.id}"
         mine = [right for right in self.rights if (right.name, right.owner) == (name, owner)]
@@ -443,7 +446,7 @@ class World:
     # The group and the ring
 
     def leave(self, node: Node) -> None:
-        """Leave the group within the ring: what was handed over goes out before."""
+        """Leaves the group without a new ring. Queued messages are either sent before that or dropped."""
         for _ in range(self.random.randint(0, len(node.outbox))):
             self.order(node)
         node.joined = False
@@ -471,18 +474,18 @@ class World:
     def members_changed(
         self, node: int, ring: tuple[int, int], members: frozenset[tuple[int, int]]
     ) -> Arrival:
-        """What the node is told of the group's new members."""
+        """Returns the event that reports the group's new members to a node."""
         reach = b"" if node in self.without_datagrams else REACH
         return Arrival(0, 0, MembersChanged(ring, members, self.now, reach), self.now)
 
     def reform(self, sides: list[frozenset[int]]) -> None:
-        """The network is now these sides: each that is another than before forms a ring."""
+        """Partitions the network into these sides. Each side that has changed forms a new ring."""
         self.sides = [side for side in sides if side]
         for side in self.sides:
             if any(self.nodes[n].formed != side or self.nodes[n].stalled for n in side):
                 for node in (self.nodes[n] for n in side):
                     for _ in range(self.random.randint(0, len(node.outbox))):
-                        self.order(node)  # on its way when the net broke
+                        self.order(node)  # in flight when the network split
                     node.stalled = True
                 self.later(self.random.uniform(0.01, T_SECONDS), lambda side=side: self.form(side))
         if self.device:
@@ -510,13 +513,13 @@ class World:
     def tell_group_before_ring(
         self, part: frozenset[int], group: frozenset[int], ring: tuple[int, int]
     ) -> None:
-        """Corosync tells the group's new members before the new ring."""
+        """Reports the group's new members before the new ring, as Corosync may do."""
         members = frozenset((node, self.nodes[node].life) for node in group)
         for n in part:
             self.nodes[n].inbox.append(self.members_changed(n, ring, members))
 
     def lose_others_last(self, part: frozenset[int]) -> None:
-        """A side agrees on how much of the others' last messages it still got."""
+        """Drops some of the other sides' last messages, the same ones on all nodes of this side."""
         inboxes = [self.nodes[node].inbox for node in sorted(part)]
         common = set.intersection(*({a.number for a in inbox if a.number} for inbox in inboxes))
         newest_change = max((n for inbox in inboxes for n in _before_last_change(inbox)), default=0)
@@ -532,7 +535,7 @@ class World:
     # The QDevice
 
     def decide(self) -> None:
-        """Give the vote to a side; the others lose it, and learn so within D."""
+        """Gives the vote to a random side or to none. The others lose it and notice within D."""
         chosen = self.random.choice(self.sides) if self.sides and self.random.random() < 0.85 else frozenset()
         self.give_vote(chosen)
 
@@ -570,7 +573,7 @@ class World:
         if node.replica is not None and node.life == life and not node.frozen:
             self.tell_vote(node)
 
-    # What happens to them
+    # Faults
 
     def alive(self) -> list[Node]:
         return [node for node in self.nodes.values() if node.replica is not None]
@@ -616,7 +619,7 @@ class World:
             self.reform([*(s for s in self.sides if s != side), side | {node.id}])
 
     def wire_of(self, node: Node) -> Wire:
-        """What a node speaks from its start on."""
+        """Returns the wire versions that a node starts with."""
         return Wire()
 
     def freeze(self, node: Node) -> None:
@@ -680,7 +683,7 @@ class World:
         self.sync(node, self.random.randint(1, 3))
 
     def calm(self, seconds: float) -> None:
-        """No fault for so long; everything is handled at once."""
+        """Runs for so many seconds without new faults, and handles all events at once."""
         until = self.now + seconds
         while self.now < until:
             busy = False
@@ -693,16 +696,16 @@ class World:
                     self.sync(node)
             self.advance(0.01 if busy else 0.1)
 
-    # What must hold
+    # Invariants
 
     def mend(self) -> None:
-        """End all faults but the partition and the dead."""
+        """Repairs the disks and thaws the nodes. Partitions and dead nodes remain."""
         for node in self.nodes.values():
             self.mend_disk(node)
             self.thaw(node, node.life)
 
     def check_stable_partition(self) -> None:
-        """Once a side with a majority of votes is stable for 10 s, every write in it succeeds."""
+        """Checks that every write succeeds on a side that has had a stable majority of votes for 10 s."""
         self.mend()
         self.calm(STABLE_SECONDS + T_SECONDS)
         for side in self.sides:
@@ -731,7 +734,7 @@ class World:
         self.give_vote(everyone if self.device else frozenset())
         self.calm(STABLE_SECONDS)
         self.check_writes_succeed(list(self.nodes.values()))
-        self.calm(21)  # callers give up at last
+        self.calm(21)  # all callers have timed out by then
         replicas = [node.replica for node in self.nodes.values() if node.replica]
         assert all(replica.phase is Phase.ACTIVE for replica in replicas)
         assert len({(r.version, r.view.number, r.root) for r in replicas}) == 1, "healed replicas differ"
@@ -761,7 +764,7 @@ class World:
 
 
 def _operation(asked: Asked) -> object | None:
-    """What the checker is told; nothing of what had no effect and saw nothing."""
+    """Converts a request for the checker. Returns ``None`` if it had no effect and observed nothing."""
     kind = "swap" if asked.kind == "swap" else "read" if asked.kind == "read" else "write"
     value = asked.seen if kind == "read" else asked.value.decode()
     end = asked.answered_at
@@ -784,19 +787,19 @@ def _text(file: File | None) -> str | None:
 
 
 def _before_last_change(inbox: deque[Arrival]) -> list[int]:
-    """Messages of earlier configurations, which this change can't touch."""
+    """Returns the numbers of the messages from earlier configurations, which this change can't drop."""
     events = list(inbox)
     last = max((i for i, a in enumerate(events) if a.number == 0), default=-1)
     return [a.number for a in events[:last] if a.number]
 
 
 def run(seed: int, *, steps: int = STEPS, size: int | None = None, qdevice: bool | None = None) -> World:
-    """One walk: faults, then sometimes a stable partition, then everything heals; raises when one fails."""
+    """Runs one random walk: faults, sometimes a stable partition, then healing. Raises if a check fails."""
     return walk(World(seed, size=size, qdevice=qdevice), steps=steps)
 
 
 def walk(world: World, *, steps: int = STEPS) -> World:
-    """The same in a world of one's own."""
+    """Like ``run``, in a given world."""
     together = world.random.random() < 0.8
     for node in world.nodes.values():
         world.start(node)

@@ -1,8 +1,8 @@
 """Runs the scenarios of ha_cases.txt: every command, requested state, rule and policy of HA.
 
-A block of that file names the guests with their nodes, then the commands, and what must come out. ``prefer``
-and ``only`` are node rules, with priorities. A pause follows each ``then``. There are three nodes unless
-``size`` says another number.
+A block of that file lists the guests with their nodes, the commands, and the expected result. ``prefer`` and
+``only`` are node rules, with priorities. A pause follows each ``then``. There are three nodes unless ``size``
+sets another number.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""HA's promises while nodes, networks, clocks and daemons fail, by the hundred.
+"""Tests HA's guarantees in random walks in which nodes, networks, clocks and daemons fail.
 
-A failing seed is printed; ``kvorum ha simulate --faults random --seed N`` replays a walk. KVORUM_SEEDS sets
-how many are walked: 120 here, 500 in CI, 100,000 by ``make soak``. The last test breaks the protocol on
+A failing seed is printed; ``kvorum ha simulate --faults random --seed N`` replays it. KVORUM_SEEDS sets the
+number of walks: 120 by default, 500 in CI, 100,000 in ``make soak``. The last test breaks the protocol on
 purpose.
 """
 

@@ -1,6 +1,6 @@
-"""What becomes of guests in small clusters, by the code of the HA daemons.
+"""Tests the HA daemons' code in scenarios with small simulated clusters.
 
-The scenarios of ../shared/ha-scenarios.json run too where that file is. ha_deviations.json names those whose
+The scenarios of ../shared/ha-scenarios.json run too if that file exists. ha_deviations.json lists those whose
 outcome differs on purpose.
 """
 

@@ -1,8 +1,9 @@
-"""Restore points are whole and true whatever dies, by random walks; KVORUM_SEEDS sets how many.
+"""Tests in random walks that restore points stay complete and correct after any crash.
 
-The target's records and decisions are the product's; its volumes are lists of blocks in memory. Each of its
-steps may be its last: a new daemon then finds what is there. The guest writes, crashes (what QEMU recorded of
-its writes is gone), goes back to an older state, gets, loses and resizes disks, and is replaced by another.
+KVORUM_SEEDS sets the number of walks. The target uses the product's records and decisions; its volumes are
+lists of blocks in memory. It may die at any step, and a new daemon then continues from the stored state. The
+guest writes, crashes (which loses QEMU's dirty bitmaps), is rolled back, gains, loses and resizes disks, and
+is replaced by another guest.
 """
 
 from __future__ import annotations

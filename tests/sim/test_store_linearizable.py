@@ -1,4 +1,4 @@
-"""The checker itself: what it must accept and what it must not."""
+"""Tests which histories the linearizability checker accepts and rejects."""
 
 from __future__ import annotations
 

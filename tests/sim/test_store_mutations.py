@@ -1,6 +1,6 @@
-"""The simulation sees each of these ways to break the protocol: a test of the tests.
+"""Tests that the simulation detects deliberate bugs in the store's protocol.
 
-Each mutation takes one sentence of the protocol back; some seed of a bounded number must fail.
+Each mutation removes one rule of the protocol. One of a limited number of seeds must then fail.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""The store's promise under crashes, freezes, partitions, bad disks and a QDevice, by the hundred.
+"""Tests the store's guarantees in random walks with crashes, freezes, partitions, bad disks and a QDevice.
 
-A failing seed is printed; ``store_world.run(seed, **shape)`` replays it. KVORUM_SEEDS sets how many are
-walked: 480 here, 1,000 in CI, 100,000 by ``make soak``. Each mutation of ``test_store_mutations.py`` fails
-within the first 400.
+A failing seed is printed; ``store_world.run(seed, **shape)`` replays it. KVORUM_SEEDS sets the number of
+walks: 480 by default, 1,000 in CI, 100,000 in ``make soak``. Each mutation of ``test_store_mutations.py``
+fails within the first 400.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Two and four nodes with QNetd's ffsplit: its vote counts when Corosync says it for the ring of now."""
+"""Tests two and four nodes with ffsplit, whose vote counts once Corosync reports it for the current ring."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Single stories in the simulated world: who is slow, who stood still, what the others see of it."""
+"""Tests the simulated store in fixed scenarios, such as a slow or a frozen member."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Members of several packages in one cluster: all write while nodes are upgraded one by one, and back.
+"""Tests that all nodes keep writing during a rolling upgrade and downgrade of the store.
 
-The next version of the wire is made up here: its messages are no messages of version 3, and the other way
-round. Packages are named by the versions that they speak.
+The tests invent the next wire version, which is incompatible with version 3 in both directions. A package is
+identified by the wire versions that it supports.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""A change of votes, with a power cut or a partition after each of its steps: wholly in or wholly out.
+"""Tests that a change of votes is atomic, with a power cut or a partition after each of its steps.
 
-The world is small: nodes with a disk (the store's copy, corosync.conf, the trial) and a Corosync that counts
-votes by what it runs and throws out who comes with an older version. What the nodes decide is the product's
-own (``judge``, ``trial``); in which order they take their steps is the seed's. CI draws a sample of walks,
-KVORUM_SOAK takes all.
+Each simulated node has a disk (the store's copy, corosync.conf, the trial) and a Corosync. That Corosync
+counts votes by its running configuration and expels nodes with an older version. The product's code makes the
+decisions (``judge``, ``trial``), and the seed sets the order of the nodes' steps. CI runs a sample of the
+walks; KVORUM_SOAK runs all.
 """
 
 from __future__ import annotations

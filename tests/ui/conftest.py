@@ -1,4 +1,4 @@
-"""The page in Debian's Chromium over the fake API; it must be built, and each test has a fresh world."""
+"""Runs the built page in Debian's Chromium against the fake API. Each test gets a fresh world."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from playwright.sync_api import Browser, BrowserContext, ConsoleMessage, Error, 
 
 
 class FakeServer:
-    """The fake API on a thread with an event loop of its own."""
+    """Runs the fake API in a thread with its own event loop."""
 
     def __init__(self) -> None:
         self.world = fake_world.new_world()
@@ -59,7 +59,7 @@ def browser() -> Iterator[Browser]:
 
 @pytest.fixture(scope="session")
 def standing_server() -> Iterator[FakeServer]:
-    """One server for all tests, so that the browser may keep the page's files."""
+    """One server for all tests, so that the browser can cache the page's files."""
     fake = FakeServer()
     yield fake
     fake.close()
@@ -73,7 +73,7 @@ def server(standing_server: FakeServer) -> FakeServer:
 
 
 class Complaints:
-    """What the browser complained about: errors on the console, uncaught ones, breaches of the CSP."""
+    """Collects the browser's console errors, uncaught errors and CSP violations."""
 
     def __init__(self) -> None:
         self.all: list[str] = []
@@ -95,7 +95,7 @@ class Complaints:
 
     @property
     def of_the_page(self) -> list[str]:
-        """Without the browser's own notes about answers that are not 2xx and consoles that are left early."""
+        """Returns the errors, except the browser's notes on non-2xx answers and on consoles closed early."""
         left = "WebSocket is closed before the connection is established"
         return [
             text for text in self.all if not text.startswith("Failed to load resource") and left not in text
@@ -112,7 +112,7 @@ OpenPage = Callable[..., Page]
 
 @pytest.fixture
 def open_page(browser: Browser, server: FakeServer, complaints: Complaints) -> Iterator[OpenPage]:
-    """Opens the page (width, locale, dark=…), and in the end checks that the page itself broke nothing."""
+    """Yields a function that opens the page (width, locale, dark), and checks for page errors at the end."""
     contexts = []
 
     def open_it(width: int = 1280, *, locale: str = "en-US", dark: bool = False) -> Page:
@@ -137,7 +137,7 @@ def open_page(browser: Browser, server: FakeServer, complaints: Complaints) -> I
 
 @pytest.fixture(scope="session")
 def kept_context(browser: Browser) -> Iterator[BrowserContext]:
-    """A browser profile that keeps the page's files between tests."""
+    """A browser profile that caches the page's files between tests."""
     context = browser.new_context(
         viewport={"width": 1280, "height": 800}, locale="en-US", reduced_motion="reduce"
     )
@@ -148,7 +148,7 @@ def kept_context(browser: Browser) -> Iterator[BrowserContext]:
 
 @pytest.fixture
 def page(kept_context: BrowserContext, server: FakeServer, complaints: Complaints) -> Iterator[Page]:
-    """The page in English, logged in as root@pam by a ticket from before.
+    """The page in English, logged in as root@pam with an existing ticket.
 
     All tests load it in the same window, because a new one would compile all scripts again.
     """

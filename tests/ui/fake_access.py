@@ -1,4 +1,4 @@
-"""Logging in, second factors and API tokens, as the fake API has them."""
+"""Login, second factors and API tokens in the fake API."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ async def ticket(request: web.Request) -> web.Response:
 
 
 def _key_signed(world: World, ticket: str, answer: str) -> bool:
-    """Whether a registered security key has signed this login: checked as by the product."""
+    """Returns whether a registered security key has signed this login. Uses the product's check."""
     kind, _, value = answer.partition(":")
     if kind != "webauthn":
         return False

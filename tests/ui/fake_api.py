@@ -1,8 +1,8 @@
-"""A small world that answers as the API does: three nodes, some guests, tasks that run in steps.
+"""A fake of the API with three nodes, some guests, and tasks that run in steps.
 
-For the page's tests, and to work on the page without a lab: ``python tests/ui/fake_api.py [PORT]``, then
-open http://127.0.0.1:PORT and log in as root with the password ``kvorum``. It serves the built page with the
-strictest Content-Security-Policy that the page keeps.
+The page's tests use it. To work on the page without a lab, run ``python tests/ui/fake_api.py [PORT]``, open
+http://127.0.0.1:PORT and log in as root with the password ``kvorum``. It serves the built page with the
+strictest Content-Security-Policy that the page supports.
 """
 
 from __future__ import annotations
@@ -27,14 +27,14 @@ from fake_world import CSP, PAGE, WORLD, Handler, Refused, Task, World, data, ne
 
 @web.middleware
 async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Record, check ticket and CSRF token, and add what the real server adds to every answer."""
+    """Records the request, checks its ticket and CSRF token, and adds the real server's headers."""
     world = request.app[WORLD]
     if request.path.startswith("/api2/"):
         if request.method == "GET":
             world.asked.append(request.path.removeprefix("/api2/json"))
         else:
             form = {key: str(value) for key, value in (await request.post()).items()}
-            form.pop("digest", None)  # fake_vms.py judges it
+            form.pop("digest", None)  # fake_vms.py checks it
             world.requests.append((request.method, request.path.removeprefix("/api2/json"), form))
         public = request.path in ("/api2/json/access/ticket", "/api2/json/access/domains")
         if world.joining and request.path != "/api2/json/access/domains":
@@ -108,7 +108,7 @@ async def page(request: web.Request) -> web.StreamResponse:
 
 
 def application(world: World) -> web.Application:
-    """The whole server over one world."""
+    """Returns the server application for a world."""
     app = web.Application(middlewares=[guard])
     app[WORLD] = world
     api = "/api2/json"

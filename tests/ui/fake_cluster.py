@@ -90,7 +90,7 @@ def node_rows(world: World) -> list[Json]:
 
 
 async def links(request: web.Request) -> web.Response:
-    """As GET /kvorum/links has it: all is well but what the world says."""
+    """Answers GET /kvorum/links. All links are healthy unless the world overrides them."""
     world = request.app[WORLD]
     pairs = [(a, b) for a in world.votes for b in world.votes if a != b]
     rows = [
@@ -116,7 +116,7 @@ async def quorum(request: web.Request) -> web.Response:
 
 
 def explained(world: World) -> Json:
-    """As GET /kvorum/quorum has it; two cautions are enough for a test."""
+    """Returns the answer of GET /kvorum/quorum. Two kinds of warning are enough for the tests."""
     missing = [name for name in world.votes if name not in world.online]
     present = sum(world.votes.get(name, 0) for name in world.online) + world.device_votes
     answer: Json = {"quorate": int(world.quorate), "total": world.total, "needed": world.needed}

@@ -1,4 +1,4 @@
-"""Digests of settings in the fake API: a save with the digest of other settings is refused."""
+"""Digests of settings in the fake API: a save with an outdated digest is refused."""
 
 from __future__ import annotations
 
@@ -17,6 +17,6 @@ def digest_of(settings: Mapping[str, object]) -> str:
 
 
 def expect_digest(settings: Mapping[str, object], form: Mapping[str, object]) -> None:
-    """Refuse a form whose digest is not that of the settings. Without a digest, nothing is expected."""
+    """Refuses a form whose digest does not match the settings. A form without a digest passes."""
     if form.get("digest", digest_of(settings)) != digest_of(settings):
         raise Refused(refuse(500, EDITED))

@@ -14,7 +14,7 @@ Shown = dict[tuple[str, str], Json]
 
 
 def shown(world: World) -> Shown:
-    """All that events tell of, by event and key."""
+    """Returns the state that events report, by event name and key."""
     rows = fake_rights.seen(world.granted, resource_rows(world))
     found = {("resource", row["id"]): row for row in rows}
     for row in found.values():
@@ -43,7 +43,7 @@ def shown(world: World) -> Shown:
 
 
 async def events(request: web.Request) -> web.StreamResponse:
-    """What changes, compared 20 times a second; or one task's log."""
+    """Streams the world's changes, which it polls 20 times a second, or one task's log."""
     world = request.app[WORLD]
     if world.events == "absent":
         return refuse(501, "Method 'GET /events' not implemented")
@@ -57,7 +57,7 @@ async def events(request: web.Request) -> web.StreamResponse:
         await asyncio.sleep(120)
         return answer
     last = request.headers.get("Last-Event-ID", "")
-    world.opened.append(last)  # before it counts: who sees the count finds its place among them
+    world.opened.append(last)  # first, so that a test that sees the new count also finds this entry
     world.streams += 1
     try:
         await answer.prepare(request)
@@ -81,7 +81,7 @@ def is_there(request: web.Request) -> bool:
 
 
 async def tell_all(answer: web.StreamResponse, request: web.Request, world: World, last: str) -> None:
-    """Goes on where ``last`` was, also for a client that heard it from another stream."""
+    """Streams the changes after the event ``last``, even if another stream delivered that event."""
     epoch = world.epoch
 
     def noted(state: Shown) -> str:

@@ -1,4 +1,4 @@
-"""What the fake API knows of guests' insides: settings that wait, disks, snapshots, consoles, new guests."""
+"""Guests' details in the fake API: pending settings, disks, snapshots, consoles and new guests."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ Json = dict[str, Any]
 GIB = 1024**3
 WIDTH, HEIGHT = 320, 200
 COLOUR = (40, 120, 200)
-"""What the display shows, red, green, blue."""
+"""The colour of the display: red, green, blue."""
 TICKET = "PVEVNC:5F000000::c2ln"
 CLOUD = ("ci", "ssh", "nameserver", "searchdomain", "ipconfig")
-"""What the settings that cloud-init is told begin with."""
+"""The prefixes of cloud-init's settings."""
 _WAITS = frozenset({"cores", "sockets", "cpu", "machine", "bios", "vga", "scsihw"})
-"""Settings that a running guest takes at its next start."""
+"""Settings that a running guest applies at its next start."""
 
 
 def first_settings(vmid: int, name: str) -> Json:
-    """The settings of a guest that nobody has changed."""
+    """Returns a guest's initial settings."""
     return {
         "name": name,
         "cores": 2,
@@ -48,19 +48,19 @@ class Inside:
 
     settings: Json
     waiting: Json = field(default_factory=dict)
-    """What the next start brings; ``None`` for what it takes away."""
+    """The pending settings. ``None`` is a pending deletion."""
     snapshots: list[Json] = field(default_factory=list)
     parent: str = ""
     on_drive: Json = field(default_factory=dict)
-    """What cloud-init's drive says."""
+    """The settings on the cloud-init drive."""
 
     def digest(self) -> str:
-        """Of all that can be changed."""
+        """Returns the digest of the current and the pending settings."""
         told = json.dumps([self.settings, self.waiting], sort_keys=True)
         return hashlib.sha1(told.encode(), usedforsecurity=False).hexdigest()
 
     def change(self, form: Json, running: bool) -> None:
-        """As PUT and POST of config."""
+        """Changes the settings, like PUT and POST of config."""
         for key in str(form.pop("revert", "")).split(","):
             self.waiting.pop(key, None)
         gone = [key for key in str(form.pop("delete", "")).split(",") if key]
@@ -90,7 +90,7 @@ class Inside:
             self.settings["unused0"] = value.partition(",")[0]
 
     def cloud_rows(self) -> list[Json]:
-        """As GET of cloudinit: what the drive says, and what it will say once made anew."""
+        """Returns the rows of GET cloudinit: the values on the drive, and those after its regeneration."""
         told = {key: value for key, value in self.settings.items() if key.startswith(CLOUD)}
         told |= {"cipassword": "**********"} if "cipassword" in told else {}
         rows: list[Json] = []
@@ -109,7 +109,7 @@ class Inside:
         self.on_drive = {r["key"]: r.get("pending", r.get("value")) for r in rows if "delete" not in r}
 
     def started(self) -> None:
-        """What waited takes effect."""
+        """Applies the pending settings."""
         for key, value in self.waiting.items():
             if value is None:
                 self.settings.pop(key, None)
@@ -118,7 +118,7 @@ class Inside:
         self.waiting.clear()
 
     def pending(self) -> list[Json]:
-        """As GET of pending."""
+        """Returns the rows of GET pending."""
         rows: dict[str, Json] = {key: {"key": key, "value": value} for key, value in self.settings.items()}
         for key, value in self.waiting.items():
             row = rows.setdefault(key, {"key": key})
@@ -138,20 +138,20 @@ class Inside:
 
 @dataclass
 class Consoles:
-    """What clients of consoles did."""
+    """Records the actions of console clients."""
 
     keys: list[tuple[int, bool]] = field(default_factory=list)
-    """Keysyms pressed (true) and let go."""
+    """Keysyms that were pressed (true) or released."""
     typed: str = ""
     open: int = 0
     close_with: str = ""
     """When set, consoles are closed with this reason."""
     refuse: str = ""
-    """When set, none is given, for this reason."""
+    """When set, new consoles are refused with this reason."""
 
 
 async def display(socket: web.WebSocketResponse, consoles: Consoles) -> None:
-    """An RFB server with one colour, which takes every password."""
+    """Runs an RFB server that shows one colour and accepts every password."""
     stream = _Stream(socket)
     await socket.send_bytes(b"RFB 003.008\n")
     await stream.exactly(12)
@@ -195,7 +195,7 @@ async def display(socket: web.WebSocketResponse, consoles: Consoles) -> None:
 
 
 async def terminal(socket: web.WebSocketResponse, consoles: Consoles) -> None:
-    """A terminal that says back what is typed."""
+    """Runs a terminal that echoes its input."""
     stream = _Stream(socket)
     greeting = await socket.receive_str()
     assert greeting == f"root@pam:{TICKET}\n"
@@ -216,7 +216,7 @@ async def terminal(socket: web.WebSocketResponse, consoles: Consoles) -> None:
 
 
 class Gone(Exception):
-    """The client has closed."""
+    """The client has closed the connection."""
 
 
 class _Stream:

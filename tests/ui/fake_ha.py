@@ -1,4 +1,4 @@
-"""High availability in the fake API: what its daemons report, the guests they manage, its rules."""
+"""High availability in the fake API: the daemons' status, the managed guests and the rules."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ async def confirm_off(request: web.Request) -> web.Response:
 
 
 async def outlook(request: web.Request) -> web.Response:
-    """What happens if each node fails: HA guests start on pve3, as far as that is not the one."""
+    """Answers with the effect of each node's failure: HA guests start on pve3, unless pve3 has failed."""
     world = request.app[WORLD]
     rows = []
     for node in world.votes:

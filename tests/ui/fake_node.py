@@ -1,4 +1,4 @@
-"""One node of the fake API: how it is, its storages and what its QEMU can."""
+"""One node of the fake API: its status, its storages and its QEMU's capabilities."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ async def network(request: web.Request) -> web.Response:
 
 
 async def change_network(request: web.Request) -> web.Response:
-    """Make, change or remove an interface; without a name, take back what waits."""
+    """Creates, changes or removes an interface. Without a name, it reverts the pending changes."""
     world, form = request.app[WORLD], dict(await request.post())
     network = world.network
     name = request.match_info.get("iface") or str(form.get("iface", ""))
@@ -55,7 +55,7 @@ async def change_network(request: web.Request) -> web.Response:
 
 
 async def apply_network(request: web.Request) -> web.Response:
-    """As the real one: kept when the page tells that it reaches the node, else taken back."""
+    """Applies the pending changes. Like the real API, it rolls them back unless the page confirms."""
     world = request.app[WORLD]
     network = world.network
 

@@ -24,7 +24,7 @@ async def matchers(request: web.Request) -> web.Response:
 
 
 async def read(request: web.Request) -> web.Response:
-    """One target or matcher, with the digest that a change may expect."""
+    """Answers with one target or matcher and its digest."""
     known, name = request.app[WORLD].notifications, request.match_info["name"]
     target = "type" in request.match_info
     row = (known.targets if target else known.matchers)[name]

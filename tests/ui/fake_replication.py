@@ -9,7 +9,7 @@ from fake_world import WORLD, data
 
 
 async def jobs(request: web.Request) -> web.Response:
-    """The jobs of one guest."""
+    """Lists the jobs of one guest."""
     guest = request.query["guest"]
     return data([row for row in request.app[WORLD].replication if row["id"].startswith(f"{guest}-")])
 
@@ -50,7 +50,7 @@ async def points(request: web.Request) -> web.Response:
 
 
 async def begin(request: web.Request) -> web.Response:
-    """A task that ends at once."""
+    """Starts a task that ends at once."""
     await request.post()
     node, vmid = request.match_info["node"], request.match_info["id"].partition("-")[0]
     kind = f"replica{request.match_info['kind']}"

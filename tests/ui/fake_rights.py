@@ -1,4 +1,4 @@
-"""Who may see and do what in the fake API: what a user was granted, and the refusals of the real server."""
+"""Permissions in the fake API: a user's privileges, and the real server's refusals."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 from aiohttp import web
 
 Granted = dict[str, dict[str, int]]
-"""Privileges by path; 1 where they hold for all that lies below too."""
+"""Privileges by path. The value is 1 if they propagate."""
 
 _GUEST = (
     "Allocate Audit Backup Clone Config.CDROM Config.CPU Config.Cloudinit Config.Disk Config.HWType "
@@ -21,7 +21,7 @@ _SYSTEM += " Mapping.Audit Mapping.Modify"
 EVERYTHING: Granted = {"/": dict.fromkeys([*(f"VM.{name}" for name in _GUEST.split()), *_SYSTEM.split()], 1)}
 AUDITOR: Granted = {"/": {"Sys.Audit": 1, "VM.Audit": 1, "Datastore.Audit": 1, "Mapping.Audit": 1}}
 VM_USER = ("VM.Audit", "VM.Backup", "VM.Console", "VM.PowerMgmt", "VM.Config.CDROM", "VM.Config.Cloudinit")
-"""What the role PVEVMUser has."""
+"""The privileges of the role PVEVMUser."""
 
 _NEEDED = [
     (r"GET /(cluster/(status|config/.*)|kvorum/(quorum|links|cluster/.*))", "/", "Sys.Audit"),
@@ -39,14 +39,14 @@ _NEEDED = [
 
 
 def may(granted: Granted, path: str, privilege: str) -> bool:
-    """As the real server: the path's own word, else the nearest one above."""
+    """Returns whether a privilege is granted on the path, or else on its nearest parent with an entry."""
     if path in granted:
         return privilege in granted[path]
     return path != "/" and may(granted, path.rpartition("/")[0] or "/", privilege)
 
 
 def refusal(granted: Granted, request: web.Request) -> str | None:
-    """The server's sentence where a call is not allowed."""
+    """Returns the server's error message if a call is not allowed."""
     call = f"{request.method} {request.path.removeprefix('/api2/json')}"
     for pattern, where, privilege in _NEEDED:
         if found := re.fullmatch(pattern, call):
@@ -56,7 +56,7 @@ def refusal(granted: Granted, request: web.Request) -> str | None:
 
 
 def seen(granted: Granted, rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """The resources that a user may see."""
+    """Returns the resources that a user may see."""
     paths = {"qemu": ("/vms/{vmid}", "VM.Audit"), "node": ("/nodes/{node}", "Sys.Audit")}
     paths["storage"] = ("/storage/{storage}", "Datastore.Audit")
     return [row for row in rows if may(granted, paths[row["type"]][0].format(**row), paths[row["type"]][1])]

@@ -1,4 +1,4 @@
-"""The guests of the fake API: what they are made of, and what is done with them."""
+"""The guests of the fake API: their configuration and the actions on them."""
 
 from __future__ import annotations
 
@@ -150,7 +150,7 @@ async def take_snapshot(request: web.Request) -> web.Response:
 
 
 async def of_snapshot(request: web.Request) -> web.Response:
-    """Roll back to it, or delete it."""
+    """Rolls back to a snapshot, or deletes it."""
     vmid, guest = guest_of(request)
     inside, name, world = inside_of(request), request.match_info["name"], request.app[WORLD]
     if request.method == "POST":
@@ -190,7 +190,7 @@ async def viewer_file(request: web.Request) -> web.Response:
 
 
 async def console(request: web.Request) -> web.StreamResponse:
-    """The websocket of a console: a display on port 5901, a terminal on 5902."""
+    """Serves a console's websocket: a display on port 5901, a terminal on 5902."""
     consoles = request.app[WORLD].consoles
     assert request.query["vncticket"] == TICKET
     socket = web.WebSocketResponse(protocols=("binary",))

@@ -1,4 +1,4 @@
-"""The world that the fake API plays: nodes, guests, tasks, and what it answers with."""
+"""The state of the fake API (nodes, guests, tasks), and helpers for its answers."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ INTERFACES: list[Json] = [
 
 @dataclass
 class Task:
-    """A task whose log grows as ``steps`` are released, one a tick."""
+    """A task whose log gets one of ``steps`` per tick."""
 
     upid: str
     node: str
@@ -81,29 +81,29 @@ class Task:
 
 @dataclass
 class Network:
-    """The interfaces of the first node, and what waits to be applied."""
+    """The interfaces of the first node, and their pending changes."""
 
     rows: list[Json] = field(default_factory=lambda: [dict(row) for row in INTERFACES])
     changes: str = ""
     confirmed: int = 0
-    """How often the page told that it reaches the node."""
+    """How often the page has confirmed that it reaches the node."""
     reachable: bool = True
-    """Whether it can tell."""
+    """Whether the page's confirmation reaches the node."""
 
 
 @dataclass
 class Ha:
-    """High availability: where its daemons run, the guests it manages, its rules."""
+    """High availability: the nodes that run its daemons, the managed guests and the rules."""
 
     agents: set[str] = field(default_factory=lambda: set(NODES))
     resources: dict[str, Json] = field(default_factory=dict)
-    """What is configured of guests, by ids such as vm:100."""
+    """The HA settings of guests, by ids such as vm:100."""
     rules: list[Json] = field(default_factory=list)
     refuse: str = ""
-    """When set, changes are refused with this sentence."""
+    """When set, changes are refused with this message."""
 
     def state(self, sid: str) -> str | None:
-        """A guest's state in a word; ``None`` when HA does not manage it."""
+        """Returns a guest's HA state, or ``None`` if HA does not manage it."""
         settings = self.resources.get(sid)
         return str(settings["state"] if self.agents else "queued") if settings else None
 
@@ -118,7 +118,7 @@ def _volumes() -> list[Json]:
 
 @dataclass
 class Notifications:
-    """What is configured, and who was sent a test."""
+    """The notification settings, and the targets that were tested."""
 
     targets: dict[str, Json] = field(
         default_factory=lambda: {
@@ -133,78 +133,78 @@ class Notifications:
     )
     tested: list[str] = field(default_factory=list)
     failure: str = ""
-    """Why tests fail."""
+    """When set, tests of targets fail with this message."""
     last: list[Json] = field(default_factory=list)
     """Each guest's last good backup."""
 
 
 @dataclass
 class World:
-    """The cluster that is played, and what the page has asked of it."""
+    """The simulated cluster, and the requests that the page has sent to it."""
 
     online: set[str] = field(default_factory=lambda: set(NODES))
     guests: dict[int, Json] = field(default_factory=dict)
     tasks: list[Task] = field(default_factory=list)
     requests: list[tuple[str, str, dict[str, str]]] = field(default_factory=list)
     clustered: bool = True
-    """Whether pve, the node that is asked, is in the cluster; if not, it is alone."""
+    """Whether pve, the node that serves the API, is in the cluster or standalone."""
     votes: dict[str, int] = field(default_factory=lambda: dict.fromkeys(NODES, 1))
     device: Json = field(default_factory=dict)
     """The QDevice's status; empty without one."""
     bad_links: dict[tuple[str, str, int], Json] = field(default_factory=dict)
-    """What is wrong with a link: (node, to, link) to what its row says instead."""
+    """Faulty links: maps (node, to, link) to the fields that override its row."""
     clocks: dict[str, float] = field(default_factory=dict)
     """How far nodes' clocks are ahead, in milliseconds."""
     join_tokens: list[Json] = field(default_factory=list)
     certificate: str = "cluster"
     """Which certificate the page of pve shows."""
     refuse_joins: dict[str, str] = field(default_factory=dict)
-    """When set, a join is refused with these errors by parameter."""
+    """When set, a join is refused with these errors, by parameter."""
     joining: bool = False
-    """While the keys change, every ticket of before is refused, also for renewal."""
+    """While a join changes the keys, all earlier tickets are refused, also for renewal."""
     storages: dict[str, bool] = field(default_factory=dict)
     storage_entries: list[Json] = field(
         default_factory=lambda: [{"storage": "local", "type": "dir", "path": "/var/lib/vz", "content": "iso"}]
     )
     """Storages of the first node, and whether they answer."""
     hides_storages: bool = False
-    """Whether the user may not see any storage."""
+    """Whether all storages are hidden from the user."""
     memory: dict[str, int] = field(default_factory=dict)
     """The memory that nodes use, in GiB, if it is not the usual amount."""
     backups_elsewhere: dict[str, list[Json]] = field(default_factory=dict)
     """The volumes on the local storages of other nodes."""
     listed_on: dict[int, str] = field(default_factory=dict)
-    """Guests that the list of all guests still shows where they were before."""
+    """Guests that the cluster's list still shows on their former node."""
     hold_at: int | None = None
-    """Tasks stand still once their log has this many lines."""
+    """Tasks pause once their log has this many lines."""
     expired: bool = False
     """When set, every ticket is refused."""
     events: str = "told"
-    """What becomes of the streams: told, held (as by a proxy that buffers), absent, or cut off at once."""
+    """How event streams behave: told (normal), held (as by a buffering proxy), absent, or cut at once."""
     factors: list[Json] = field(default_factory=list)
-    """Second factors of everybody; with one, a login asks for it. The right password is 123456."""
+    """The second factors of all users. If there is one, a login asks for it. The right code is 123456."""
     directory: bool = False
     """Whether there is an LDAP realm."""
     sync_jobs: dict[str, Json] = field(default_factory=dict)
     """The jobs that sync realms."""
     keys: list[Any] = field(default_factory=list)
-    """The security keys among them, as the product keeps them."""
+    """The registered security keys, in the product's format."""
     tokens: dict[str, Json] = field(default_factory=dict)
-    """API tokens of everybody."""
+    """The API tokens of all users."""
     granted: fake_rights.Granted = field(default_factory=lambda: fake_rights.EVERYTHING)
-    """What the user may do, whoever logs in."""
+    """The privileges of every user who logs in."""
     users_version: int = 0
-    """Grows when user.cfg changes."""
+    """Increases when user.cfg changes."""
     epoch: int = 0
-    """Grows when the server forgets what it has told, as by a restart."""
+    """Increases when the server forgets its past events, as after a restart."""
     asked: list[str] = field(default_factory=list)
-    """Every path that was asked for by GET."""
+    """The paths of all GET requests."""
     streams: int = 0
     """How many streams are open."""
     opened: list[str] = field(default_factory=list)
     """The Last-Event-ID of each stream that was opened."""
     told: dict[str, dict[tuple[str, str], Json]] = field(default_factory=dict)
-    """What a client knows that has heard an event, by the event's id."""
+    """The state that a client knows after an event, by the event's id."""
     network: Network = field(default_factory=Network)
     ha: Ha = field(default_factory=Ha)
     notifications: Notifications = field(default_factory=Notifications)
@@ -218,10 +218,10 @@ class World:
     volumes: list[Json] = field(default_factory=_volumes)
     """Files and disks on storages."""
     refuse_settings: dict[str, str] = field(default_factory=dict)
-    """When set, changes and new guests are refused with these errors by parameter."""
+    """When set, changes and new guests are refused with these errors, by parameter."""
 
     def reset(self) -> None:
-        """Begin anew; tasks still under way belong to the old world and change nothing here."""
+        """Resets the world. Tasks that still run belong to the old state and don't change the new one."""
         fresh = new_world().__dict__ | {"epoch": self.epoch + 1}
         del fresh["streams"]  # only the server's thread may write it: a stream may be ending just now
         self.__dict__.update(fresh)
@@ -268,7 +268,7 @@ class World:
 
 
 def new_world() -> World:
-    """Three nodes, five guests, two ended tasks."""
+    """Returns a world with three nodes, five guests and two finished tasks."""
     world = World()
     for vmid, name, node, status in (
         (100, "web", "pve", "running"),
@@ -293,7 +293,7 @@ Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 class Refused(Exception):
-    """A refusal from inside a handler's helper."""
+    """Carries an error response out of a handler's helper."""
 
     def __init__(self, answer: web.Response) -> None:
         super().__init__()

@@ -1,4 +1,4 @@
-"""A second factor at the login, and what users change of their own account."""
+"""Tests login with a second factor, and the changes that users make to their own account."""
 
 from __future__ import annotations
 

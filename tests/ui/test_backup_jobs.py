@@ -1,4 +1,4 @@
-"""Datacenter → Backup in a real browser, over the fake API."""
+"""Tests the page's tab Datacenter → Backup."""
 
 from __future__ import annotations
 

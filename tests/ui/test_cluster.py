@@ -1,4 +1,4 @@
-"""Datacenter → Cluster and its dialogs, in a real browser, over the fake API."""
+"""Tests the page's tab Datacenter → Cluster and its dialogs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A guest's tabs and the wizard, in a real browser, over the fake API."""
+"""Tests a guest's tabs on the page, and the wizard that creates a guest."""
 
 from __future__ import annotations
 

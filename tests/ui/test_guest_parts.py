@@ -1,4 +1,4 @@
-"""What is made for a guest beside disks, disks that move, and cloud-init, in a real browser."""
+"""Tests the page's dialogs for a guest's other volumes, disk imports and moves, and cloud-init."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""High availability on the page: its tab, and a guest's dialog, in a real browser, over the fake API."""
+"""Tests the page's HA tab and a guest's HA dialog."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The page lives on the server's events: what it is told, and what it does when it is told nothing."""
+"""Tests that server events update the page, and how the page behaves without them."""
 
 from __future__ import annotations
 

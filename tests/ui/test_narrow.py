@@ -1,4 +1,4 @@
-"""Narrow windows in German, with its long words: the selected tab is in sight, tables fit their panels."""
+"""Tests narrow windows with long German words: the selected tab is visible, and tables fit their panels."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node's network on the page: made and changed by forms, shown as a difference, applied and taken back."""
+"""Tests a node's network on the page: editing, the diff of pending changes, apply and rollback."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Datacenter → Notifications in a real browser, over the fake API."""
+"""Tests the page's tab Datacenter → Notifications."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The page as an admin uses it, in a real browser, over the fake API."""
+"""Tests the page's basics as an administrator: login, tree, overview, guest actions and tasks."""
 
 from __future__ import annotations
 

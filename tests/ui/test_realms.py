@@ -1,4 +1,4 @@
-"""Realms on the page, and the jobs that sync them."""
+"""Tests realms and their sync jobs on the page."""
 
 from __future__ import annotations
 

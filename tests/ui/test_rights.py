@@ -1,4 +1,4 @@
-"""The page of users who may see and do only some things, in a real browser, over the fake API."""
+"""Tests the page for users with limited privileges."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A storage's content on the page: files come and go, in a real browser, over the fake API."""
+"""Tests storages on the page: adding them, and uploading, downloading and deleting files."""
 
 from __future__ import annotations
 

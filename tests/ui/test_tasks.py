@@ -1,4 +1,4 @@
-"""The task lists of guests and nodes go back further than the cluster's, in a real browser."""
+"""Tests the task lists of guests and nodes, which reach further back than the cluster's list."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Two administrators change the same settings: nobody's change is lost unseen."""
+"""Tests that no change is silently lost when two administrators edit the same settings."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the page does when its code can't be fetched, a server does not answer or a session ends."""
+"""Tests the page when its code can't be loaded, the server does not answer or the session expires."""
 
 from __future__ import annotations
 

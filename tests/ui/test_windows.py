@@ -1,4 +1,4 @@
-"""All windows of one browser live on one stream of events, whichever of them close."""
+"""Tests that all windows of a browser share one event stream, even when some of them close."""
 
 from __future__ import annotations
 

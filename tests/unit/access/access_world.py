@@ -1,4 +1,4 @@
-"""The methods of ``access`` on a store in memory: called as by the daemons, with identity and parameters."""
+"""Calls the methods of ``access`` as the daemons do, with identity and parameters, on an in-memory store."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ THREE_NODES = Membership(
 
 
 class Clock:
-    """Time as the test sets it."""
+    """A clock that the test sets."""
 
     now = 1_800_000_000.0
 
@@ -42,7 +42,7 @@ class Clock:
 
 
 class Tasks:
-    """Keeps the work of a task until the test does it, and the lines that it says."""
+    """Holds a task's work until the test runs it, and records its log lines."""
 
     def __init__(self) -> None:
         self.works: list[Work] = []
@@ -92,21 +92,21 @@ class World:
     async def call(
         self, verb: str, path: str, who: Identity | None = ROOT, /, **parameters: object
     ) -> object:
-        """Call a method; dashes in parameters are written as underscores twice."""
+        """Calls a method. Two underscores in a parameter's name stand for a dash."""
         given: Pairs = [(name.replace("__", "-"), str(value)) for name, value in parameters.items()]
         match = self.router.match(verb, quote(path))
         self.caller.authorise(match, who, given)
         return plain(await self.caller.call(match, who, given))
 
     async def work(self, verb: str, path: str, /, **parameters: object) -> list[str]:
-        """Call a method that starts a task, and do the task; returns its lines."""
+        """Calls a method that starts a task, runs the task, and returns its log lines."""
         await self.call(verb, path, **parameters)
         self.tasks.lines = []
         await self.tasks.works.pop().run(self.tasks)
         return self.tasks.lines
 
     async def login(self, user: str, password: str, **more: object) -> dict[str, object]:
-        """Log in, from nowhere."""
+        """Logs in as an anonymous remote client."""
         answer = await self.call(
             "POST", "/access/ticket", Identity("nobody@none", address="192.0.2.9"),
             username=user, password=password, **more,

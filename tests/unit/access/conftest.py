@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from kvorum.store.memory import MemoryStore
 
-# A loaded machine is slow, which says nothing about what is tested.
+# A loaded machine is slow, but that is no fault of the code under test.
 hypothesis.settings.register_profile(
     "loaded", deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow]
 )

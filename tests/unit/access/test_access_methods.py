@@ -1,4 +1,4 @@
-"""The methods of /access and the changes of /pools, on a store in memory."""
+"""Tests the methods of /access and the changes of /pools, on an in-memory store."""
 
 import asyncio
 import json

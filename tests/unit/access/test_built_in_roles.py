@@ -1,4 +1,4 @@
-"""The built-in roles against what the manual, pveum(1), says of each; its words stand beside them."""
+"""Compares the built-in roles with the manual pveum(1), which the comments quote."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Realms of type ldap and ad, with a real directory server on loopback."""
+"""Tests realms of type ldap and ad, with a real directory server on loopback."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The files of users and secrets: what is read is what was written, and nothing is lost."""
+"""Tests that the files of users and secrets are read and written without loss."""
 
 import pytest
 from hypothesis import example, given

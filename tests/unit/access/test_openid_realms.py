@@ -1,4 +1,4 @@
-"""Realms of type openid, with a provider on loopback."""
+"""Tests realms of type openid, with a provider on loopback."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Every method the known API has too is open to just those whom the known API's schema lets in.
+"""Tests that each method shared with the known API admits exactly the callers that its schema admits.
 
-The expressions come from the schema (``schema_permissions.json``: method, path, permissions, whether API
-tokens may call it), never from our declarations, and what they mean is worked out here by lines of its own.
+The permission expressions come from the schema (``schema_permissions.json``: method, path, permissions,
+whether API tokens may call it), never from our declarations. This module evaluates them with its own code.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The rules by which user.cfg gives rights, one test each."""
+"""Tests each rule by which user.cfg grants privileges."""
 
 import asyncio
 

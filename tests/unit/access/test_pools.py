@@ -1,4 +1,4 @@
-"""Pools and their members as callers see them, and what a cluster's lists show to whom."""
+"""Tests which pools, members and cluster resources a caller sees."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A login ends when it is said, also everywhere else: after a new password, a new factor, by a command."""
+"""Tests that a new password, a new factor or a command ends a user's sessions everywhere."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a node says to another is neither modified in transit nor said again."""
+"""Tests that calls between nodes can't be modified in transit or replayed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Security keys (WebAuthn) as second factors: registered, asked for at the login, and only once."""
+"""Tests security keys (WebAuthn) as second factors: registration, login and replay protection."""
 
 from __future__ import annotations
 

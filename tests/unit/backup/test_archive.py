@@ -1,4 +1,4 @@
-"""VMA archives: what is written is read again, by others too, and what is damaged is told in a sentence."""
+"""Tests VMA archives: round trips, compatibility with other readers, and errors for damaged files."""
 
 from __future__ import annotations
 

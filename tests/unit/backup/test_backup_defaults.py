@@ -1,4 +1,4 @@
-"""What a backup would be made with."""
+"""Tests the default options of backups."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Backup jobs: managed as clients expect it, and run when they are due."""
+"""Tests the API and the scheduling of backup jobs."""
 
 from __future__ import annotations
 

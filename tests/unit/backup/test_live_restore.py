@@ -1,4 +1,4 @@
-"""A VM runs from its backup at once. Then it has all its disks, or nothing is left of it."""
+"""Tests live restore: the VM starts at once, and ends up with all its disks or is removed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is told of backup jobs, and to whom."""
+"""Tests the content and the recipients of backup notifications."""
 
 from __future__ import annotations
 

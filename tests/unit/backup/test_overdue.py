@@ -1,4 +1,4 @@
-"""Which guests' backups are overdue."""
+"""Tests the detection of overdue backups."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The process that writes a backup lets guests go first."""
+"""Tests that the backup process has a lower priority than guests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Incremental backups with real QEMU and restic: each restores to what the guest had."""
+"""Tests with real QEMU and restic that each incremental backup restores the guest's data."""
 
 import asyncio
 import contextlib

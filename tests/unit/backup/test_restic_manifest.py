@@ -1,4 +1,4 @@
-"""A piece keeps its time only while its content is the same, because restic then skips it."""
+"""Tests that a piece keeps its timestamp only while its content is the same, because restic then skips it."""
 
 import random
 

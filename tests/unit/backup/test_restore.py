@@ -1,4 +1,4 @@
-"""Guests restored from backups of other servers: whole or not at all, and nothing of the user's is lost."""
+"""Tests that restoring another server's backup is atomic and loses none of the user's data."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Restore tests: the VM reaches nothing, what it shows is told, and nothing is left of it."""
+"""Tests the restore test: its VM is isolated, its result is reported, and it leaves nothing behind."""
 
 from __future__ import annotations
 

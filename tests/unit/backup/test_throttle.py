@@ -1,4 +1,4 @@
-"""A backup pauses as long as a busy guest needs it, and not otherwise."""
+"""Tests that a backup pauses only while a busy guest needs it."""
 
 import asyncio
 import random

@@ -1,4 +1,4 @@
-"""Guests backed up: what is restored is what they had, and nothing is left of what fails."""
+"""Tests that a backup restores the guest's data, and that a failed backup leaves nothing behind."""
 
 from __future__ import annotations
 

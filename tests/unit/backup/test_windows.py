@@ -1,4 +1,4 @@
-"""Any part of a disk in a backup can be read at once; a backup that doesn't allow this is refused."""
+"""Tests random access to the disks in a backup, and the refusal of backups that don't allow it."""
 
 from __future__ import annotations
 

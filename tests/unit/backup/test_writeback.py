@@ -1,4 +1,4 @@
-"""New disks are written to their storage while more data follows."""
+"""Tests that new disks are flushed to their storage while data still arrives."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A small API behind a real unix socket, and the small table that goes with it."""
+"""A fake API on a real unix socket, and a small command table for it."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def table() -> Table:
 
 @dataclass
 class Api:
-    """What the daemon will answer, by ``VERB /path``, and what it was asked."""
+    """The fake daemon's answers by ``VERB /path``, and the calls that it has received."""
 
     socket: Path
     answers: dict[str, list[tuple[str, bytes]]] = field(default_factory=dict)
@@ -90,7 +90,7 @@ class Api:
     """The answer to all other calls."""
 
     def answer(self, key: str, *data: object) -> None:
-        """Answer calls of ``key`` with these in turn, the last one for ever."""
+        """Sets the answers to successive calls of ``key``. The last answer repeats."""
         bodies = [("200 OK", json.dumps({"data": item}).encode()) for item in data]
         self.answers[key] = bodies
 

@@ -1,4 +1,4 @@
-"""Questions at a real (pseudo) terminal."""
+"""Tests interactive prompts on a pseudo terminal."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``qm terminal`` and ``qm vncproxy`` against a daemon that speaks websockets; ``qm wait`` for a process."""
+"""Tests ``qm terminal`` and ``qm vncproxy`` against a websocket daemon, and ``qm wait`` with a process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""File names on a command line are those of the folder where the command runs."""
+"""Tests that file names on a command line are relative to the working directory."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What ``ha-manager`` prints."""
+"""Tests the output of ``ha-manager``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What ``pvesr`` prints."""
+"""Tests the output of ``pvesr``."""
 
 from __future__ import annotations
 

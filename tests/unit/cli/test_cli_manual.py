@@ -1,4 +1,4 @@
-"""The man pages: one for each program, with all its commands and options, in roff that groff accepts."""
+"""Tests that each program has a man page with all its commands and options, and that groff accepts it."""
 
 from __future__ import annotations
 

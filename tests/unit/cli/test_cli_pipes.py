@@ -1,4 +1,4 @@
-"""Commands that read standard input or write a backup to standard output."""
+"""Tests commands that read standard input or write a backup to standard output."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Commands follow a task by the daemon's events, and by asking where there are none."""
+"""Tests that commands follow a task by events, and poll if the daemon has no event stream."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Each documented command line makes the call that it stands for, and the method accepts its parameters."""
+"""Tests that each documented command line makes the right call, with parameters that the method accepts."""
 
 from __future__ import annotations
 

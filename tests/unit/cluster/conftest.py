@@ -1,4 +1,4 @@
-"""A node that is a cluster of one, on a store in memory."""
+"""A one-node cluster on an in-memory store."""
 
 from pathlib import Path
 
@@ -19,7 +19,7 @@ N1 = Member(name="n1", nodeid=1, address="10.0.0.1", online=True)
 
 @pytest.fixture
 async def ctx(tmp_path: Path) -> Context:
-    """A node that is a cluster of one."""
+    """Returns the context of a one-node cluster."""
     paths, store, services = Paths.under(tmp_path), MemoryStore("n1"), Services()
     text = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"})).text
     await store.write("corosync.conf", text)

@@ -1,4 +1,4 @@
-"""What is refused before anything changes, and all of it at once."""
+"""Tests the checks before a create or join, which report all problems at once."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""``pvecm adopt`` on a store in memory."""
+"""Tests ``pvecm adopt`` on an in-memory store."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The cluster's methods on a store in memory."""
+"""Tests the cluster's API methods on an in-memory store."""
 
 import asyncio
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""A configuration is kept when the cluster is quorate with it, taken back when only the old votes had it."""
+"""Tests that a configuration is kept if it has quorum, and rolled back if only the old votes have quorum."""
 
 from __future__ import annotations
 

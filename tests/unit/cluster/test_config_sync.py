@@ -1,4 +1,4 @@
-"""A node follows the cluster's corosync.conf: reloads it with the others, takes it back, catches up."""
+"""Tests how a node follows the cluster's corosync.conf: joint reload, rollback and catching up."""
 
 from __future__ import annotations
 

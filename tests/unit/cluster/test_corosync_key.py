@@ -1,4 +1,4 @@
-"""The renewal of Corosync's key: at each moment, all nodes have the file that their corosync.conf names."""
+"""Tests that during a renewal of Corosync's key each node has the key file that its corosync.conf names."""
 
 from __future__ import annotations
 

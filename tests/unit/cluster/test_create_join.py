@@ -1,4 +1,4 @@
-"""Create and join on a node of our own making: carried through, or set back, at every failing step."""
+"""Tests on a fake host that create and join are completed or undone, whichever step fails."""
 
 import asyncio
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""A node says by itself why it is no part of its cluster."""
+"""Tests how a node explains from local files why it is cut off from its cluster."""
 
 from __future__ import annotations
 

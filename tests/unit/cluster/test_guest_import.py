@@ -1,4 +1,4 @@
-"""What a node brings along is whole, clashes are listed, and its storages stay its own."""
+"""Tests the import of a joining node's guests and storages, and the report of conflicts."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A file's history by the API: who may see what, and how a revision is brought back."""
+"""Tests the API for a file's history: permissions, and restoring a revision."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Before a join changes anything, the cluster's answers show whether it is possible."""
+"""Tests the checks of the cluster's answers before a join changes anything."""
 
 from __future__ import annotations
 

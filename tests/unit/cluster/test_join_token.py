@@ -1,4 +1,4 @@
-"""A join token lets one node in, in time, and says why it lets no other."""
+"""Tests that a join token admits one node before it expires, and explains each refusal."""
 
 import pytest
 from hypothesis import given

@@ -1,4 +1,4 @@
-"""``pvecm link add, set, remove`` as they are called: what is asked for is understood, or named as wrong."""
+"""Tests the parameters and error messages of ``pvecm link add``, ``set`` and ``remove``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a node makes in the store at its first start, and what it leaves alone afterwards."""
+"""Tests the files that a node creates in the store at its first start and keeps afterwards."""
 
 import asyncio
 import datetime

@@ -1,4 +1,4 @@
-"""The page's certificate comes along into a cluster, and goes when the admin says so."""
+"""Tests that the page keeps its certificate after a join, until the administrator switches it."""
 
 import datetime
 from pathlib import Path

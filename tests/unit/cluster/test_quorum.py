@@ -1,4 +1,4 @@
-"""Quorum explained: the smallest sets of losses and returns are right for every shape, and the words."""
+"""Tests the explanation of quorum: its texts, and the smallest sets of nodes that lose or regain quorum."""
 
 from __future__ import annotations
 

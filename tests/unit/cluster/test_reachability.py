@@ -1,4 +1,4 @@
-"""A link on which a node is silent is named before a join; a node that is off says nothing of links."""
+"""Tests that a silent link is reported before a join, unless the whole node is off."""
 
 import asyncio
 

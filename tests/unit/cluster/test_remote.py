@@ -1,4 +1,4 @@
-"""The peer's API behind its certificate: pinned, logged in, and its refusals in its own words."""
+"""Tests the client for a peer's API: certificate pinning, login, and the peer's error messages."""
 
 import datetime
 import socket

@@ -1,4 +1,4 @@
-"""After new keys nothing counts that the old ones signed, and the nodes' certificates name what they did."""
+"""Tests that renewed keys invalidate the old signatures, and that node certificates keep their names."""
 
 from __future__ import annotations
 

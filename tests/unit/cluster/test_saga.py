@@ -1,4 +1,4 @@
-"""Sequences are carried through or undone, whichever step fails or is broken off, and however often."""
+"""Tests that a saga is completed or undone, whichever step fails or is interrupted, and however often."""
 
 import asyncio
 from pathlib import Path

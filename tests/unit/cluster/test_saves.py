@@ -1,4 +1,4 @@
-"""A save changes only what it was asked to change, in every file that people edit too."""
+"""Tests that a save changes only the requested lines, in every file that people also edit."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""The three shapes of a small cluster, each with each loss: who may write and who is read-only.
+"""Tests which nodes may write after each possible loss in three layouts of a small cluster.
 
 Each row is decided twice, as on a node: by votequorum's votes (``goes_on``), and by the store's rule of
-views, which knows who was there before. Both must say what the row says.
+views, which knows the previous members. Both must agree with the row.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The texts of ``pvecm status`` and ``pvecm nodes``, to the letter."""
+"""Tests the exact output of ``pvecm status`` and ``pvecm nodes``."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""A node comes in by a token, goes off by it again, and nobody else does either."""
+"""Tests that a token lets exactly one node join and withdraw."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Guests get other ids with all that is theirs, on a real directory, and back again."""
+"""Tests giving guests and their volumes new ids, and undoing that, in a real directory."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A withdrawal that could not be said is kept and said again, until it is heard or nobody waits for it."""
+"""Tests that an undelivered withdrawal is stored and repeated until it arrives or is obsolete."""
 
 import time
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""Schedules of jobs."""
+"""Tests the calendar events that schedule jobs."""
 
 from __future__ import annotations
 

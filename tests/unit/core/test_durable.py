@@ -1,4 +1,4 @@
-"""What is noted is there after a power cut, under its name; what was removed does not come back."""
+"""Tests that writes and removals of files survive a power cut."""
 
 from __future__ import annotations
 

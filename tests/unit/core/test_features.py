@@ -1,4 +1,4 @@
-"""What nodes of several versions may use together, and what is said when they may not."""
+"""Tests which features a cluster with mixed versions may use, and the error messages."""
 
 from __future__ import annotations
 

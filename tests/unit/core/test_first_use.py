@@ -1,4 +1,4 @@
-"""The public names of packages are loaded at their first use, and are those that type checkers see."""
+"""Tests that packages load their public names lazily, and that type checkers see the same names."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The names things have."""
+"""Tests node names, VM ids, storage names, volume ids and UPIDs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What an operation records before it begins is there for the next daemon, until it is finished."""
+"""Tests that the intent log keeps an operation's record across restarts, until the operation is finished."""
 
 from __future__ import annotations
 

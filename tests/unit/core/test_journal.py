@@ -1,4 +1,4 @@
-"""Log lines as systemd reads them."""
+"""Tests the format of log lines for systemd."""
 
 from __future__ import annotations
 

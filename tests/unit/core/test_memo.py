@@ -1,4 +1,4 @@
-"""A value is made anew just when its inputs differ."""
+"""Tests that a memoized value is recomputed exactly when its inputs change."""
 
 from __future__ import annotations
 

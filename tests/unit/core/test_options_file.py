@@ -1,4 +1,4 @@
-"""Files of ``key: value`` lines."""
+"""Tests files of ``key: value`` lines."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Files that people edit are read as they mean them, and no byte of them is lost."""
+"""Tests that hand-edited files are read as intended and lose no byte."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Property strings."""
+"""Tests parsing and rendering property strings."""
 
 from __future__ import annotations
 

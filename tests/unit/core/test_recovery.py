@@ -1,4 +1,4 @@
-"""What is unfinished is tried until it is finished: when there is quorum, and again after a pause."""
+"""Tests that recovery waits for quorum and retries unfinished operations until they are finished."""
 
 from __future__ import annotations
 

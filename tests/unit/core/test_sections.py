@@ -1,4 +1,4 @@
-"""Section files mean what people write in them."""
+"""Tests reading hand-written section files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a terminal's client sends, however it was cut into messages."""
+"""Tests parsing a terminal client's frames, however they are split into messages."""
 
 import pytest
 from hypothesis import given

@@ -1,4 +1,4 @@
-"""What becomes of several tasks of which the first to end counts."""
+"""Tests waiting for the first of several tasks to end."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The typed view of corosync.conf, the edits, and the judgement over a change."""
+"""Tests the typed view of corosync.conf, its edits, and the validation of a change."""
 
 import pytest
 

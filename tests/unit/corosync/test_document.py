@@ -1,4 +1,4 @@
-"""corosync.conf: what is parsed is printed unchanged, and errors name their line."""
+"""Tests that corosync.conf is printed as it was parsed, and that errors name their line."""
 
 import pytest
 from hypothesis import given

@@ -1,4 +1,4 @@
-"""What a running Corosync does not take up is refused before it is spread, with the way to do it."""
+"""Tests that a setting that Corosync can't reload is refused with instructions before it is distributed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Files that Corosync accepts, and that others wrote, can be managed."""
+"""Tests that Kvorum can manage valid corosync.conf files from other sources."""
 
 from __future__ import annotations
 

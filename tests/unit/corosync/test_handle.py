@@ -1,4 +1,4 @@
-"""The bindings without corosync: the generated declarations, missing libraries, errors."""
+"""Tests the bindings without Corosync: the generated declarations, missing libraries and errors."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""What is judged before a corosync.conf is spread: who loses quorum, who is behind, and two majorities."""
+"""Tests the checks before a corosync.conf is distributed: lost quorum, lagging nodes and split brain."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Corosync itself reads a file before it is spread."""
+"""Tests that Corosync itself checks a file before it is distributed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``kvorum serve`` as a process of its own, for clients that describe or are described."""
+"""Runs ``kvorum serve`` in its own process, for tests with third-party clients."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ import urllib3
 
 
 class Served(NamedTuple):
-    """One node: where it answers, how one logs in there, what it has logged."""
+    """A running node: its address, its root password and its log."""
 
     host: str
     password: str
@@ -29,7 +29,7 @@ class Served(NamedTuple):
         return f"https://{self.host}"
 
     def login(self) -> dict[str, str]:
-        """The headers of a logged-in client that may change things."""
+        """Logs in and returns the headers that a write request needs."""
         form = {"username": "root@pam", "password": self.password}
         data = self.call("POST", "/api2/json/access/ticket", data=form)["data"]
         return {
@@ -38,7 +38,7 @@ class Served(NamedTuple):
         }
 
     def call(self, verb: str, path: str, **others: Any) -> Any:
-        """Ask it; the answer's JSON."""
+        """Sends a request and returns the answer's JSON."""
         with warnings.catch_warnings():
             warnings.simplefilter("ignore", urllib3.exceptions.InsecureRequestWarning)
             return requests.request(verb, self.url + path, verify=False, timeout=30, **others).json()
@@ -46,7 +46,7 @@ class Served(NamedTuple):
 
 @pytest.fixture
 def served(tmp_path: Path) -> Iterator[Served]:
-    """A node of one's own, under a directory and at a port of its own."""
+    """Starts a node with its own directory and port."""
     with socket.create_server(("127.0.0.1", 0)) as sock:
         port = sock.getsockname()[1]
     log, directory = tmp_path / "log", tmp_path / "node"

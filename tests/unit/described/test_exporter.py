@@ -1,4 +1,4 @@
-"""prometheus-pve-exporter against ``kvorum serve``: every collector finds its metrics, no error is logged."""
+"""Tests that prometheus-pve-exporter finds all its metrics at ``kvorum serve``, and causes no error."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What answers is what is described: schemathesis asks ``kvorum serve`` everything that needs no VM.
+"""Tests with schemathesis that ``kvorum serve`` answers as its description says.
 
-It tries each method twice, or for 10 minutes with KVORUM_SOAK. Left out is what acts on the host that runs
-the tests: Corosync, network, time, passwords, QEMU.
+It tries each method that needs no VM twice, or for 10 minutes with KVORUM_SOAK. It skips methods that act on
+the test host: Corosync, network, time, passwords, QEMU.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Every command line in the documentation is one that the product takes: its name and options exist."""
+"""Tests that every command and option in the documentation exists."""
 
 from __future__ import annotations
 

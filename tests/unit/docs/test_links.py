@@ -1,4 +1,4 @@
-"""Links between pages lead to files and headings that exist, and named source files exist."""
+"""Tests that the documentation's links and the source files that it names exist."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Each message that the troubleshooting page explains is one that the product prints."""
+"""Tests that the product prints each message that the troubleshooting page explains."""
 
 from __future__ import annotations
 

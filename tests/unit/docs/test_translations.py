@@ -1,4 +1,4 @@
-"""The German pages have the same parts and commands as the English ones."""
+"""Tests that the German pages have the same parts and commands as the English ones."""
 
 from __future__ import annotations
 

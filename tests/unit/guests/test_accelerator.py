@@ -1,4 +1,4 @@
-"""The tiny guest that tells whether an accelerator works."""
+"""Tests the tiny guest that probes whether an accelerator works."""
 
 from __future__ import annotations
 

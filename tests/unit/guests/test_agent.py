@@ -1,4 +1,4 @@
-"""The guest agent asked over a socket, with agents that answer, refuse, are late, lie and are not there."""
+"""Tests the guest agent's client with agents that answer, refuse, are late, send nonsense or are absent."""
 
 from __future__ import annotations
 

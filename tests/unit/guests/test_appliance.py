@@ -1,4 +1,4 @@
-"""A guest is made from an appliance: from storage content by its metadata, or from a path by root."""
+"""Tests creating a guest from an appliance, either on a storage or, for root, at a path."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""No user's mistake is an internal error: whatever a parameter holds, there is an answer or a sentence.
+"""Tests that no parameter value causes an internal error: the caller gets a result or an error message.
 
-Each parameter of each method of guests is given texts that parsers stumble over.
+Each parameter of each guest method gets texts that are hard to parse.
 """
 
 from __future__ import annotations

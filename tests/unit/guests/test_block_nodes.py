@@ -1,4 +1,4 @@
-"""Which block node a disk is on, from what QEMU says."""
+"""Tests finding a disk's block node in QEMU's answer."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A guest that gets its first disk boots from it, unless somebody has chosen another order."""
+"""Tests that a guest boots from its first disk, unless the user has chosen another order."""
 
 from __future__ import annotations
 

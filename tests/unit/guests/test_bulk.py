@@ -1,4 +1,4 @@
-"""Starting and stopping what a node has, all in one task."""
+"""Tests starting and stopping all guests of a node in one task."""
 
 from __future__ import annotations
 

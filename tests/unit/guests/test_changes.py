@@ -1,4 +1,4 @@
-"""Settings of running guests changed, with real QEMUs. No system runs in them that would let a device go."""
+"""Tests changing the settings of running guests, with real QEMUs. They have no OS that releases devices."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A clone or a template that is broken off anywhere: the original is whole, and the clone is, or is not.
+"""Tests that an interrupted clone or conversion to a template is atomic and keeps the original intact.
 
 As in test_snapshots_cut: the node is copied at every write, and every write fails once. The images are real.
 """

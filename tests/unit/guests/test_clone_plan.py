@@ -1,4 +1,4 @@
-"""What a clone's configuration is, and what of the original it has its own of."""
+"""Tests a clone's configuration, and which parts of the original it copies or shares."""
 
 from __future__ import annotations
 

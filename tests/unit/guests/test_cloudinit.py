@@ -1,4 +1,4 @@
-"""What a guest's cloud-init is told, and the drive that it stands on."""
+"""Tests a guest's cloud-init data and its drive."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Guests of two nodes started, suspended, shut down and moved by one call to one of them."""
+"""Tests starting, suspending, shutting down and migrating the guests of two nodes with one call."""
 
 from __future__ import annotations
 

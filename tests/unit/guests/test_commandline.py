@@ -1,4 +1,4 @@
-"""The command line is pinned: a change of it changes guests' machines, and must be meant."""
+"""Pins QEMU's command line. A change of it changes the guests' hardware, so it must be deliberate."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a change of a configuration asks for, what it does to unused volumes, and when it is refused."""
+"""Tests changes of a configuration: the request, its effect on unused volumes, and refusals."""
 
 from __future__ import annotations
 

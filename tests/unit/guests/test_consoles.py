@@ -1,4 +1,4 @@
-"""Consoles of real QEMUs: displays and serial ports, shared, and ended by what ends the guest."""
+"""Tests the displays and serial ports of real QEMUs: clients share them, and they close with the guest."""
 
 from __future__ import annotations
 

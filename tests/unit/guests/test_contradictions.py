@@ -1,7 +1,7 @@
-"""Two contradicting commands at once: the second waits, or is refused with the name of what holds the guest.
+"""Tests two conflicting commands at once: the second waits, or its error names the first.
 
-Every method that changes VM 100 is held at its first write; then every other one is tried. The guest is real
-where one must run; stores, nodes and calls are a test's.
+Every method that changes VM 100 is paused at its first write; then every other method is tried. The guest is
+real if it must run; stores, nodes and calls are fakes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A crash is one line that says how QEMU ended and what it said last."""
+"""Tests that a crash is logged as one line with QEMU's exit status and last output."""
 
 from __future__ import annotations
 

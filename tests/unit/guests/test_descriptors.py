@@ -1,4 +1,4 @@
-"""Files that the daemon opens for QEMU: with the flags that QEMU looks for."""
+"""Tests that the daemon opens files for QEMU with the flags that QEMU expects."""
 
 from __future__ import annotations
 

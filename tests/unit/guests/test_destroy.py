@@ -1,4 +1,4 @@
-"""A guest is destroyed with its volumes, and with those of its id that no configuration names if asked to."""
+"""Tests that destroying a guest removes its volumes and, on request, unreferenced volumes with its id."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rights on a destroyed guest end with it: its id may be given to somebody else's."""
+"""Tests that destroying a guest removes the permissions on it, because its id may be reused."""
 
 from __future__ import annotations
 

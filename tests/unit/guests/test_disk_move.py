@@ -1,4 +1,4 @@
-"""A disk goes to another storage: with real QEMUs, whoever stops or dies in the middle."""
+"""Tests moving a disk to another storage, with real QEMUs, including cancellations and crashes."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Each command that an operation sends to QEMU is refused, answered late, or never answered: QEMU dies.
+"""Tests each command that an operation sends to QEMU with a refusal, a late answer, and QEMU's death.
 
-The commands are not listed here. Each operation is done once as a rehearsal, and then again for each command
-that it sent. So a command that is added is walked too. Whatever happens to one command, the caller is told by
-a ``KvorumError``, the guest runs, and QEMU has soon what the configuration says, no more and no less.
+Each operation runs once to record its commands, and then again for each of them, so new commands are covered
+automatically. Whatever happens to a command, the caller gets a ``KvorumError``, the guest keeps running, and
+QEMU soon matches the configuration exactly.
 """
 
 from __future__ import annotations

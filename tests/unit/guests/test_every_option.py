@@ -1,5 +1,7 @@
-"""Every option of qm.conf: right values reach QEMU's command line or have a place elsewhere, wrong ones are
-refused in one sentence that names option, value and what is allowed.
+"""Tests every option of qm.conf.
+
+A valid value reaches QEMU's command line or is used elsewhere. An invalid value is refused in one sentence
+that names the option, the value and the allowed values.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Configurations as people and other systems write them: each is read, and a change keeps all other bytes."""
+"""Tests that configurations from people and other systems are read, and that edits keep all other bytes."""
 
 from __future__ import annotations
 

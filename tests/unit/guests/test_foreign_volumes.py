@@ -1,7 +1,6 @@
-"""A volume that a guest names and that belongs to somebody else stays where it is, whatever is done with the
-guest.
+"""Tests that no operation on a guest moves or removes an attached volume of another owner.
 
-Every method that changes a guest is here: one that is added must be, too.
+This module lists every method that changes a guest. A new method must be added.
 """
 
 from __future__ import annotations

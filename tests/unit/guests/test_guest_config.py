@@ -1,4 +1,4 @@
-"""Guests' configurations: printed back unchanged, edited where meant, wrong values named."""
+"""Tests guest configurations: round trips, edits, and errors for invalid values."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is left to do with a guest that was being suspended to disk, or woken, when somebody died."""
+"""Tests how recovery decides about a guest whose hibernation or resume was interrupted."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""A guest suspended to disk or woken is whole wherever it breaks off: on disk, running, or off as by a cut.
+"""Tests that an interrupted hibernation or resume leaves the guest hibernated, running, or powered off.
 
-At each write, and at each word to QEMU, the node is copied; then either the power goes (no QEMU is left) or
-the daemon dies (QEMU is as it was). It never runs on beside a memory that a start would go on from.
+The node is copied at each write and at each command to QEMU. Then either the power fails (QEMU is gone) or
+the daemon dies (QEMU is unchanged). The guest never keeps running beside a saved state that a start would
+load.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Guests come up with their host once there is quorum, in order, and go down before it, whatever happens."""
+"""Tests that guests start in order after boot once there is quorum, and always stop before their host."""
 
 from __future__ import annotations
 

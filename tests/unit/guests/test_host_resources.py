@@ -1,4 +1,4 @@
-"""What an installed node's launcher asks of systemd."""
+"""Tests the requests to systemd for a guest's resources on an installed node."""
 
 from __future__ import annotations
 

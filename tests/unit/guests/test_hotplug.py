@@ -1,4 +1,4 @@
-"""Which changes a running QEMU takes."""
+"""Tests which changes apply to a running QEMU."""
 
 from __future__ import annotations
 

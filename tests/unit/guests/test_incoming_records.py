@@ -1,4 +1,4 @@
-"""What the record of an incoming guest says is finished or taken back by the next daemon."""
+"""Tests that the next daemon completes or undoes an incoming migration from its record."""
 
 from __future__ import annotations
 

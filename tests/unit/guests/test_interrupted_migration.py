@@ -1,4 +1,4 @@
-"""A migration whose source, target or daemon fails leaves the guest running on exactly one node."""
+"""Tests that the guest runs on exactly one node after a migration's source, target or daemon fails."""
 
 from __future__ import annotations
 

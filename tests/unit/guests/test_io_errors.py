@@ -1,4 +1,4 @@
-"""A guest that QEMU has stand still, since a disk's storage is full, says which disk it is and what to do."""
+"""Tests that the error names the disk and the remedy when QEMU pauses a guest because a storage is full."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Devices that a guest lets go late, with real QEMUs: a reset completes what no system in them has done."""
+"""Tests devices that a guest releases late, with real QEMUs. They have no OS, so a reset releases them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What was left on a node is listed with what to do, and goes at a word; nothing else does."""
+"""Tests that a node's leftovers are listed with a remedy and removed on request, and that all else stays."""
 
 from __future__ import annotations
 

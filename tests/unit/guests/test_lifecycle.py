@@ -1,4 +1,4 @@
-"""Real QEMUs started, taken up again by a later daemon, stopped, and missed when they die."""
+"""Tests with real QEMUs: start, reattachment by a later daemon, stop, and detection of crashes."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""A real QEMU migrates between two nodes of one process.
+"""Tests migrating a real QEMU between two nodes in one process.
 
-``test_interrupted_migration`` has what happens when one of them fails.
+``test_interrupted_migration`` covers failures of these nodes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A node with thousands of guests that have snapshots: others get their turn while these are looked at."""
+"""Tests that scanning thousands of guests with snapshots does not block the daemon."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Each setting of a guest is explained in the help texts and man pages."""
+"""Tests that the help texts and man pages explain each setting of a guest."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Messages name the true cause and what to do: those that users met most."""
+"""Tests that the most common error messages name the real cause and the remedy."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The store tells the target of a migration whether the source has committed it."""
+"""Tests how a migration's target learns from the store whether the source has committed."""
 
 from __future__ import annotations
 

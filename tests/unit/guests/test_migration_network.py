@@ -1,4 +1,4 @@
-"""The network that a migration's memory and disks take: the target's one address in it."""
+"""Tests choosing the target's address in the migration network."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The credentials of connections between nodes."""
+"""Tests the credentials of connections between nodes."""
 
 from __future__ import annotations
 

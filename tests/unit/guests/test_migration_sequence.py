@@ -1,4 +1,4 @@
-"""Whatever fails, wherever: the guest never runs twice, never gets lost, and nothing stays behind."""
+"""Tests that after any failed step of a migration the guest exists exactly once and nothing is left over."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A configuration that somebody moves while its guest migrates: no disk is lost, and no half guest runs."""
+"""Tests moving a configuration by hand during a migration: no disk is lost, and no incomplete guest runs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What waits for a guest's next start: written, read, dropped, taken into effect."""
+"""Tests writing, reading, reverting and applying pending changes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A guest's disks at one instant, with real QEMUs whose guests write on (``qemu-io`` through the devices)."""
+"""Tests point-in-time reads of disks, with real QEMUs whose guests keep writing (by ``qemu-io``)."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Nothing that can be known beforehand is left to a task: the caller is told at once.
+"""Tests that a call fails at once, and not in its task, if the error can be known beforehand.
 
-Every method that begins a task is asked with right values and with a user's mistakes, for a guest in each
-state. Where a task begins all the same, it must not end in an error.
+Every method that starts a task is called with valid and invalid values, for a guest in each state. If a task
+starts, it must not fail.
 """
 
 from __future__ import annotations

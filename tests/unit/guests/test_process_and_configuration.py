@@ -1,7 +1,8 @@
-"""A guest's status is that of its QEMU process, whatever has become of its configuration.
+"""Tests that a guest's status follows its QEMU process, whatever happens to its configuration.
 
-Every process (none, running, hanging, half arrived) is tried with every configuration (here, unreadable,
-missing, on another node): what is shown, what each command does, and what a restart of the daemon changes.
+Every state of the process (none, running, hanging, half migrated) is combined with every state of the
+configuration (here, unreadable, missing, on another node). The tests check the status, each command, and a
+restart of the daemon.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Clones, moves, migrations and imports keep to the limits of storages and cluster, whoever asks for more."""
+"""Tests that clones, moves, migrations and imports obey the bandwidth limits of storages and cluster."""
 
 from __future__ import annotations
 

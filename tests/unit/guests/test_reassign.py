@@ -1,4 +1,4 @@
-"""A disk is given to another guest, and volumes that nobody names are found."""
+"""Tests reassigning a disk to another guest, and the rescan for unreferenced volumes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The beginning of RFB with clients of every version, and with a server."""
+"""Tests the RFB handshake with clients of every version, and with a server."""
 
 from __future__ import annotations
 

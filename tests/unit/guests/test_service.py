@@ -1,4 +1,4 @@
-"""The guests' service finishes what earlier daemons have left: at its start, and again until it succeeds."""
+"""Tests that the guests' service cleans up after earlier daemons at its start, and retries on failure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Each setting of a guest needs its own privilege: to set it, to delete it and to take a change back."""
+"""Tests the privilege that is needed to set, delete or revert each setting of a guest."""
 
 from __future__ import annotations
 

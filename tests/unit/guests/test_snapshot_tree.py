@@ -1,4 +1,4 @@
-"""What a guest's configuration says of its snapshots, and what each step writes into it."""
+"""Tests how a guest's configuration records snapshots, and how each step changes it."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""A snapshot taken, gone back to or deleted leaves the guest as before or as after, wherever it breaks off.
+"""Tests that taking, rolling back and deleting a snapshot are atomic, wherever they are interrupted.
 
-At every write of a note, of the store and of an image the whole node is copied, and a next daemon begins on
-the copy; and every one of these writes fails once. The images are real.
+The node is copied at every write to the intent log, the store or an image, and a new daemon starts on the
+copy. Each of these writes also fails once. The images are real.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Snapshots of a guest that runs: it goes on whatever fails, and what is kept is of one instant.
+"""Tests that snapshots of a running guest are consistent, and that the guest survives any failure.
 
-QEMU is a stand-in (``fake_qemu``), so that each of its answers can be a refusal; the images are files.
+QEMU is a fake (``fake_qemu``), so that it can refuse each command. The images are files.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""SPICE from a real QEMU: channels by a session's password, the agents' ports, and what is refused."""
+"""Tests SPICE with a real QEMU: channels and session passwords, the agents' ports, and refusals."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""SPICE's messages cut apart, however they arrive."""
+"""Tests splitting a stream into SPICE messages, however its bytes arrive."""
 
 from __future__ import annotations
 

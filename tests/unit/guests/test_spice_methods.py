@@ -1,4 +1,4 @@
-"""SPICE's methods: the file for a guest that runs, and its channels, with the right looked at each time."""
+"""Tests SPICE's methods: the viewer file, and the channels, each of which checks the privilege again."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is counted of a running guest."""
+"""Tests the statistics of a running guest."""
 
 from __future__ import annotations
 

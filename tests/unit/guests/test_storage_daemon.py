@@ -1,4 +1,4 @@
-"""The server of disk images without a guest."""
+"""Tests the daemon that serves disk images without a guest."""
 
 from __future__ import annotations
 

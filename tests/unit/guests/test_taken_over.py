@@ -1,6 +1,4 @@
-"""A guest of Proxmox VE runs here with the configuration that it has, or the message gives the command that
-makes it run.
-"""
+"""Tests that a guest from Proxmox VE runs unchanged, or that the error names the command that fixes it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a node tells of its guests has room in what can be published, however many and whatever they are."""
+"""Tests that a node's guest records fit into a published value, whatever their number and content."""
 
 from __future__ import annotations
 

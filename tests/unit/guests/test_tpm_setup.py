@@ -1,4 +1,4 @@
-"""A new TPM has certificates where swtpm's tools are there, and works without."""
+"""Tests that a new TPM gets certificates if swtpm's tools are installed, and also works without them."""
 
 from __future__ import annotations
 

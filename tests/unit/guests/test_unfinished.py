@@ -1,7 +1,7 @@
-"""A change of a guest that is broken off anywhere leaves the guest as before or as after, and nothing else.
+"""Tests that a change of a guest is atomic and leaves nothing behind, wherever it is interrupted.
 
-"Anywhere" is taken at its word: at every write of a note, of the store and of an image the whole node is
-copied, and a next daemon begins on the copy.
+The node is copied at every write to the intent log, the store or an image, and a new daemon starts on the
+copy.
 """
 
 from __future__ import annotations

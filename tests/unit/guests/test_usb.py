@@ -1,4 +1,4 @@
-"""USB devices of the host: found in a sysfs of the test's own, opened, and named on QEMU's command line."""
+"""Tests finding the host's USB devices in a fake sysfs, opening them, and passing them to QEMU."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a remote viewer is told: the keys it knows, and a subject as SPICE's clients compare it."""
+"""Tests the file for a remote viewer: its keys, and a subject in the form that SPICE clients compare."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Where a card's cable ends: its bridge, its VLANs, its rate; and what the kernel is asked for it."""
+"""Tests a network card's bridge, VLANs and rate limit, and the resulting requests to the kernel."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which volumes users may name in a guest's drives, and which files a QEMU gets."""
+"""Tests which volumes users may attach to a guest, and which files QEMU gets."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Every kind of volume, by its owner, through every way into a guest: who may, and what nobody may.
+"""Tests the permissions for every kind and owner of a volume, on every way into a guest.
 
-The ways are: create, set, import, clone, move to another storage, give to another guest, and restore.
+The ways are: create, set, import, clone, move to another storage, reassign to another guest, and restore.
 """
 
 from __future__ import annotations

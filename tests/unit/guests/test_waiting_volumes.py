@@ -1,4 +1,4 @@
-"""What waits for a guest's next start is part of the guest: it goes along, and names what there is."""
+"""Tests that pending changes move with their guest and keep referring to existing volumes."""
 
 from __future__ import annotations
 

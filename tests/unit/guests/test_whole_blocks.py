@@ -1,4 +1,4 @@
-"""A storage may make a volume larger than it was asked for: the guest sees the size that it had before."""
+"""Tests that a guest's disk keeps its size on a storage that rounds volumes up."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whether the other nodes have room if one fails, by the placement that decides then."""
+"""Tests the check whether the other nodes have room if one fails. It uses the real placement."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What an LRM does for the guests of its node."""
+"""Tests the LRM's actions for the guests of its node."""
 
 from __future__ import annotations
 

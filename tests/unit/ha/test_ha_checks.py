@@ -1,4 +1,4 @@
-"""Warnings about a cluster whose times don't suit HA."""
+"""Tests the warnings about a cluster whose timeouts don't suit HA."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``kvorum ha simulate`` on the command line."""
+"""Tests the command ``kvorum ha simulate``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""resources.cfg, rules.cfg and groups.cfg: read whatever people write, changed line by line."""
+"""Tests reading hand-written resources.cfg, rules.cfg and groups.cfg, and editing them line by line."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The LRM, the manager and pvedaemon's agent of one node together keep a guest as it is requested."""
+"""Tests that one node's LRM, manager and pvedaemon agent keep a guest in its requested state."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the manager reads about the guests under HA."""
+"""Tests the data that the manager reads about the guests under HA."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Fence devices are tried level by level, and the manager switches lost nodes off."""
+"""Tests that fence devices are tried level by level, and that the manager switches lost nodes off."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Heartbeats, leases and the judgement of lost nodes."""
+"""Tests heartbeats, leases and the detection of lost nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Starts, stops and moves of a guest under HA are requests to HA while its daemons run."""
+"""Tests that starts, stops and migrations of a managed guest become requests to HA while its daemons run."""
 
 from __future__ import annotations
 

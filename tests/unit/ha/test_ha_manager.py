@@ -1,4 +1,4 @@
-"""Decisions that depend on more than a scenario shows."""
+"""Tests decisions of the manager that the scenarios can't cover."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The API of HA: resources, groups and rules are changed, refused and shown; orders reach the manager."""
+"""Tests the API of HA: resources, groups, rules, and orders to the manager."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What happens to the guests of a node if it fails: those under HA, those that are not, and why."""
+"""Tests the forecast, with reasons, for the managed and unmanaged guests of a node that fails."""
 
 from __future__ import annotations
 

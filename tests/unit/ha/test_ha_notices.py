@@ -1,4 +1,4 @@
-"""What people are told of HA: each thing once, from the manager's record."""
+"""Tests that each HA event in the manager's record causes one notification."""
 
 from __future__ import annotations
 

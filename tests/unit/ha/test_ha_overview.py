@@ -1,4 +1,4 @@
-"""The rows of ``ha-manager status``, in the words that clients know."""
+"""Tests that the rows of ``ha-manager status`` have the wording that clients expect."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which node gets a resource: rules first, then room, then load."""
+"""Tests choosing a node for a resource: by rules first, then by free memory, then by load."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The manager's record and the orders to it survive being written and read."""
+"""Tests round trips of the manager's record and of orders to the manager."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Guests with local disks run only where their disks or complete replicas are."""
+"""Tests that guests with local disks run only on nodes with their disks or with complete replicas."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What rules mean together, and which of them contradict each other."""
+"""Tests how HA rules combine, and which of them contradict each other."""
 
 from __future__ import annotations
 

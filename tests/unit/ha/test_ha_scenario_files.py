@@ -1,4 +1,4 @@
-"""What ``kvorum ha simulate`` says about a file that it can't use."""
+"""Tests the messages of ``kvorum ha simulate`` for invalid scenario files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every event that the manager can tell of has a sentence."""
+"""Tests that every event of the manager has a message."""
 
 from __future__ import annotations
 

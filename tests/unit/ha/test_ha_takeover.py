@@ -1,4 +1,4 @@
-"""What becomes of a guest's lock when its node is lost."""
+"""Tests the handling of a guest's lock when its node is lost."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The manager says what each resource waits for."""
+"""Tests that the manager reports why each resource waits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The API's description and its checks agree: a text of the described form is accepted."""
+"""Tests that the API accepts every text that matches its description."""
 
 from __future__ import annotations
 

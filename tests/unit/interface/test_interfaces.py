@@ -1,4 +1,4 @@
-"""Programs written against a released version keep working: its methods and commands are all still there.
+"""Tests that all methods and commands of released versions still exist, so that programs keep working.
 
 ``released-VERSION.json.xz`` lists a release's API methods with parameters and results, and its commands with
 their arguments. At a release, ``python tests/unit/interface/test_interfaces.py VERSION`` writes the new list.

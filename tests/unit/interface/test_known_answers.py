@@ -1,4 +1,4 @@
-"""Every answer of every GET has the types of the known API's schema: numbers are numbers, booleans 1 or 0."""
+"""Tests that every GET answers with the types of the known API's schema, with booleans as 1 or 0."""
 
 from __future__ import annotations
 

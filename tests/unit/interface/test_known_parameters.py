@@ -1,4 +1,4 @@
-"""Clients that were written for the known API find every parameter that it documents."""
+"""Tests that every documented parameter of the known API exists."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node's answer about KVM holds for the lab's later boots, until the host boots again."""
+"""Tests that the lab reuses a node's KVM probe until the host reboots."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How the lab's client bears a supervisor that ends during a request."""
+"""Tests the lab's client when the supervisor dies during a request."""
 
 from __future__ import annotations
 

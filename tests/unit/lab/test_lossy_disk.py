@@ -1,4 +1,4 @@
-"""The lossy disk: cut = load what was carried out so far."""
+"""Tests the lossy disk. A power cut is simulated by reloading it from its backing directory."""
 
 import errno
 import stat

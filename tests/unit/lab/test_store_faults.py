@@ -1,4 +1,4 @@
-"""The fault walk's plan: only possible steps, bounded, always healed at the end."""
+"""Tests the fault walk's plan: it is bounded, has only possible steps, and heals everything at the end."""
 
 import threading
 from collections import Counter

@@ -1,4 +1,4 @@
-"""The fault walk's judge finds each broken promise, and nothing in a history that keeps them."""
+"""Tests that the fault walk's checker finds each violated guarantee, and accepts correct histories."""
 
 from __future__ import annotations
 

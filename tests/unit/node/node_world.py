@@ -1,4 +1,4 @@
-"""A node's methods on a store in memory and an /etc of the test's own."""
+"""Runs a node's methods on an in-memory store and a temporary /etc."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ async def _nobody() -> Reachability:
 
 
 class Rights:
-    """Everything, or just what is named as ``PATH PRIVILEGE``."""
+    """Grants the privileges that are given as ``PATH PRIVILEGE``, or all if none is given."""
 
     def __init__(self, *granted: str) -> None:
         self._granted = granted
@@ -30,7 +30,7 @@ class Rights:
 
 
 def context(etc: Path | None = None, *granted: str) -> Context:
-    """What a method is called with; ``granted`` limits the caller's rights."""
+    """Returns the context for a method call. ``granted`` limits the caller's privileges."""
     services = Services()
     if etc is not None:
         (etc / "network").mkdir(parents=True, exist_ok=True)

@@ -1,4 +1,4 @@
-"""Certificates are told, and a page's own is taken only with its key."""
+"""Tests listing certificates, and that a custom certificate for the page needs its key."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""datacenter.cfg, nodes/N/config, the jobs' lists, and what stands on them."""
+"""Tests datacenter.cfg, nodes/N/config, the lists of jobs, and the methods that use them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node's disks, in a sysfs and a udev database of the test's own."""
+"""Tests listing a node's disks, with a fake sysfs and udev database."""
 
 from __future__ import annotations
 

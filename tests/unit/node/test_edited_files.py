@@ -1,4 +1,4 @@
-"""What is wrong in the cluster's files is named when they are written, and disables only itself."""
+"""Tests that an invalid entry in a cluster file is reported when it is written, and disables only itself."""
 
 from __future__ import annotations
 

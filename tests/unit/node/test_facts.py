@@ -1,4 +1,4 @@
-"""What the kernel says of this node."""
+"""Tests reading this node's figures from the kernel."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""USB and PCI devices of a sysfs of the test's own."""
+"""Tests listing USB and PCI devices, with a fake sysfs."""
 
 from __future__ import annotations
 

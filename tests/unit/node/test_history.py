@@ -1,4 +1,4 @@
-"""The round-robin databases of nodes, guests and storages."""
+"""Tests the round-robin databases of nodes, guests and storages."""
 
 from __future__ import annotations
 

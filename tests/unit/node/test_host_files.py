@@ -1,4 +1,4 @@
-"""resolv.conf, hosts and the time zone are shown, and changed without harm."""
+"""Tests reading and safely changing resolv.conf, hosts and the time zone."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who sees what of the cluster's nodes."""
+"""Tests which data of the cluster's nodes a user may see."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The installed packages, which clients ask for to know what runs on a node."""
+"""Tests the list of installed packages, from which clients learn a node's versions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""/etc/network/interfaces is changed without losing anything."""
+"""Tests that edits of /etc/network/interfaces lose nothing."""
 
 from __future__ import annotations
 

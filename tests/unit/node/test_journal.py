@@ -1,4 +1,4 @@
-"""A node's journal in lines."""
+"""Tests formatting a node's journal as lines."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Our methods are the known ones: parameters, permissions, place, answers.
+"""Tests that our methods match the known API in parameters, permissions, executing node and answers.
 
 known_methods.json holds the facts of the API's schema about them (names, types, permissions; no prose).
 """

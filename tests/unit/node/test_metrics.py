@@ -1,4 +1,4 @@
-"""What Prometheus reads."""
+"""Tests the metrics for Prometheus."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The rows of bridges and interfaces."""
+"""Tests the listing of bridges and interfaces."""
 
 from __future__ import annotations
 

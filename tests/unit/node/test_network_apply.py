@@ -1,4 +1,4 @@
-"""A new network configuration counts once the node is known to be reachable; else the old one is back."""
+"""Tests that a new network configuration is kept if the node stays reachable, and rolled back if not."""
 
 from __future__ import annotations
 

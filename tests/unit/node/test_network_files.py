@@ -1,4 +1,4 @@
-"""Files of /etc/network that people have written over the years are shown and changed as they mean them."""
+"""Tests reading and editing hand-written files in /etc/network."""
 
 from __future__ import annotations
 

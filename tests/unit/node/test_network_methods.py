@@ -1,4 +1,4 @@
-"""Changes of the network wait in interfaces.new, are shown as pending, and can be taken back."""
+"""Tests that network changes are staged in interfaces.new, shown as pending, and can be reverted."""
 
 from __future__ import annotations
 

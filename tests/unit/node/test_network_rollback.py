@@ -1,4 +1,4 @@
-"""A changed network is kept when all that answered before answers again, and taken back when it does not."""
+"""Tests that a network change is kept only if every host that answered before answers again."""
 
 from __future__ import annotations
 

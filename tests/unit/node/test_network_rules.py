@@ -1,4 +1,4 @@
-"""What can't work in the network's configuration is refused with the parameter and the reason."""
+"""Tests that an invalid network configuration is refused with the parameter and the reason."""
 
 from __future__ import annotations
 

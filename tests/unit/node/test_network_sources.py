@@ -1,4 +1,4 @@
-"""What /etc/network/interfaces includes is shown, and not changed through the API."""
+"""Tests that the API shows the files that /etc/network/interfaces includes, but does not change them."""
 
 from __future__ import annotations
 

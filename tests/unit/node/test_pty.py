@@ -1,4 +1,4 @@
-"""Programs on a pseudo terminal of their own."""
+"""Tests running programs on their own pseudo terminal."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Jobs that sync realms: managed as clients expect it, and what they start."""
+"""Tests the API of realm sync jobs, and the tasks that they start."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is kept of /cluster/resources is never older than what it was made from."""
+"""Tests that the cached rows of /cluster/resources are never older than their inputs."""
 
 from __future__ import annotations
 

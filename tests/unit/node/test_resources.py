@@ -1,4 +1,4 @@
-"""The rows of nodes and guests."""
+"""Tests the resource rows of nodes and guests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Services: listed, started and stopped through systemd; what must not be stopped is not."""
+"""Tests listing, starting and stopping services through systemd, and protecting the essential ones."""
 
 from __future__ import annotations
 

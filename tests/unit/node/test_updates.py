@@ -1,4 +1,4 @@
-"""Updates are read from what apt prints."""
+"""Tests reading the available updates from apt's output."""
 
 from __future__ import annotations
 

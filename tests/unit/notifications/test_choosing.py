@@ -1,4 +1,4 @@
-"""Targets chosen by regular expressions, also by those that would never end."""
+"""Tests choosing targets by regular expressions, including those with catastrophic backtracking."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Conditions of the cluster: told once, by one node, and again only when they come back."""
+"""Tests that one node reports a cluster condition once, and again only if it recurs."""
 
 from __future__ import annotations
 

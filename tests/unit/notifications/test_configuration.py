@@ -1,4 +1,4 @@
-"""notifications.cfg as users have it, its matchers, and what its webhooks send."""
+"""Tests existing notifications.cfg files, their matchers, and the requests of their webhooks."""
 
 from __future__ import annotations
 

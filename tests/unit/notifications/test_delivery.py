@@ -1,4 +1,4 @@
-"""Notifications that reach mail servers and webhooks, all of them on this machine."""
+"""Tests delivering notifications to local mail servers and webhooks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Templates as users have them for webhooks and mails."""
+"""Tests users' templates for webhooks and mails."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The API of notifications as clients use it."""
+"""Tests the API of notifications."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""When notifications are tried again, and when they are given up."""
+"""Tests when notifications are retried and when they are given up."""
 
 from __future__ import annotations
 

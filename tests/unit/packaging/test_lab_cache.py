@@ -1,4 +1,4 @@
-"""What is kept is there for whoever uses it, whatever others build or remove at the same time."""
+"""Tests that a cached root stays while it is in use, despite concurrent builds and removals."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The tests' lanes: all are shown, the first failure counts, and a signal to end reaches each."""
+"""Tests the parallel test lanes: all are shown, the first failure counts, and a stop signal reaches each."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The pinned requirement files: everything by ==, no registry's address."""
+"""Tests that the requirement files pin everything with == and name no registry."""
 
 from __future__ import annotations
 

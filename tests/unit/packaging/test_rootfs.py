@@ -1,4 +1,4 @@
-"""The keys and names by which roots are found."""
+"""Tests the cache keys and names of root file systems."""
 
 from __future__ import annotations
 

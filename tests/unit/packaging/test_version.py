@@ -1,4 +1,4 @@
-"""The project has one version, and whatever names it names the same."""
+"""Tests that the project has the same version everywhere."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Replicas are started as test VMs on a schedule."""
+"""Tests that replicas are started as test VMs on a schedule."""
 
 from __future__ import annotations
 

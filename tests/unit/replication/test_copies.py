@@ -1,4 +1,4 @@
-"""A guest migrates to its replication's target: only the difference is sent, there and back."""
+"""Tests that a migration to the replication target, and back, sends only the difference."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A guest whose node is lost goes on from a replica: who has a complete one, and how its disks are used."""
+"""Tests failover to a replica: which nodes have a complete one, and how the guest gets its disks."""
 
 from __future__ import annotations
 

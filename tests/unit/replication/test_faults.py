@@ -1,4 +1,4 @@
-"""Restore points stand at one instant, and none is lost, whatever fails in a run.
+"""Tests that restore points are consistent and never lost, whatever fails in a run.
 
 A guest writes numbers to its first disk, then to its second, again and again. Meanwhile, each round runs the
 job and lets something fail at a random moment. KVORUM_ROUNDS sets the number of rounds, KVORUM_SEED the first

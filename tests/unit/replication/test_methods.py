@@ -1,4 +1,4 @@
-"""The API of replication jobs, and the runner that follows them."""
+"""Tests the API of replication jobs, and the runner that executes them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A run whose two sides talk over the API, with all services of a daemon. Both are one node here."""
+"""Tests a run over the real API, with all services of a daemon. One node is both source and target."""
 
 from __future__ import annotations
 

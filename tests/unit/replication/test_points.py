@@ -1,4 +1,4 @@
-"""Restore points of a job: several are kept, one is gone back to, and one is tried in a new guest."""
+"""Tests a job's restore points: retention, rollback, and starting a new guest from one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs of a job between two nodes of one process, with a real QEMU whose guest writes meanwhile."""
+"""Tests runs of a job between two nodes in one process, with a real QEMU whose guest keeps writing."""
 
 from __future__ import annotations
 

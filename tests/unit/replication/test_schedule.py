@@ -1,4 +1,4 @@
-"""When replication jobs run."""
+"""Tests the scheduling of replication jobs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Two nodes in one process: n1 on 127.0.0.1 and n2 on 127.0.0.2, over real TLS and real sockets."""
+"""Runs two nodes in one process, with real TLS and sockets: n1 on 127.0.0.1 and n2 on 127.0.0.2."""
 
 import asyncio
 import hashlib
@@ -48,7 +48,7 @@ from kvorum.store.memory import MemoryStore
 
 PASSWORD = "the-password"
 FORBIDDEN_GUEST = 200
-"""A guest that nobody may look at."""
+"""A guest that no user may access."""
 
 
 class Nothing(Parameters):
@@ -158,7 +158,7 @@ class SpiceChannel(Parameters):
 
 
 async def spice_channel(ctx: Context, p: SpiceChannel) -> Conversation:
-    """As ``guests`` answers it, without a guest: what the channel brings comes back with a name."""
+    """Serves a SPICE channel as ``guests`` does, but without a guest: it echoes its input with a name."""
     if ctx.service(Authentication).spice_ticket_of(p.ticket) is None or p.vmid == FORBIDDEN_GUEST:
         raise PermissionDenied("Permission check failed (/vms/200, VM.Console)")
 
@@ -242,7 +242,7 @@ class Node:
 
 @dataclass
 class Cluster:
-    """Both nodes, and a client without credentials that trusts anything."""
+    """Both nodes, and a client without credentials that accepts any certificate."""
 
     n1: Node
     n2: Node
@@ -250,10 +250,10 @@ class Cluster:
     port: int
     ca: str
     end: Callable[[], Awaitable[None]]
-    """Ends both nodes' daemons, as their service manager would; again is nothing."""
+    """Stops both nodes' daemons, as their service manager would. A second call does nothing."""
 
     async def login(self) -> dict[str, str]:
-        """The headers of a logged-in client that may change things."""
+        """Logs in and returns the headers that a write request needs."""
         form = {"username": "root@pam", "password": PASSWORD}
         async with self.client.post(f"{self.n1.url}/api2/json/access/ticket", data=form) as answer:
             data = (await answer.json())["data"]
@@ -290,7 +290,7 @@ def page(tmp_path: Path) -> BuiltPage:
 
 @pytest.fixture(scope="session")
 def ticket_key() -> dict[str, bytes]:
-    """The files of one key for all tests' tickets: RSA keys take long to make."""
+    """Returns the files of one ticket key for all tests, because RSA keys are slow to generate."""
     pair = make_rsa()
     return {"priv/authkey.key": pair.key, "authkey.pub": pair.certificate}
 
@@ -333,7 +333,7 @@ async def cluster(
         )
         assert first is not None
         for node in nodes:
-            for other in nodes:  # what one store would have: each node's certificate
+            for other in nodes:  # a shared store would have every node's certificate
                 if node is not other and (file := other.store.read(f"nodes/{other.name}/pve-ssl.pem")):
                     await node.store.write(f"nodes/{other.name}/pve-ssl.pem", file.data)
         authority = first.read("pve-root-ca.pem")

@@ -1,4 +1,4 @@
-"""Users, tokens and second factors through pveproxy and pvedaemon, as clients use them."""
+"""Tests users, tokens and second factors through pveproxy and pvedaemon."""
 
 import asyncio
 import json

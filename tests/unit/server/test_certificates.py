@@ -1,4 +1,4 @@
-"""Which certificates a node trusts: those of the nodes that are listed now, by their very files."""
+"""Tests that a node trusts exactly the certificate files of the currently listed nodes."""
 
 import datetime
 import logging

@@ -1,4 +1,4 @@
-"""``digest``, the API's optimistic lock: taken wherever the known API takes it, and an old one is refused."""
+"""Tests that ``digest``, the optimistic lock, works wherever the known API has it, and refuses old values."""
 
 from __future__ import annotations
 

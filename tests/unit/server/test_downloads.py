@@ -1,4 +1,4 @@
-"""Files that a node has, as they come to a client: a task's log, a picture."""
+"""Tests downloading files from a node: a task's log and a picture."""
 
 from __future__ import annotations
 

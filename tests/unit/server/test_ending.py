@@ -1,4 +1,4 @@
-"""A daemon that is told to end does so soon, whatever its clients do or don't."""
+"""Tests that a daemon stops promptly, whatever its clients do."""
 
 import asyncio
 import socket

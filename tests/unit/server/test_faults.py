@@ -1,4 +1,4 @@
-"""What a hostile, broken or distant peer does to the daemons: over real sockets."""
+"""Tests the daemons against hostile, broken and slow peers, over real sockets."""
 
 import asyncio
 import io

@@ -1,4 +1,4 @@
-"""Where another node is: by the membership, and by corosync.conf on a node whose Corosync does not run."""
+"""Tests finding a node's address in the membership, or in corosync.conf if Corosync is not running."""
 
 import ssl
 

@@ -1,4 +1,4 @@
-"""Malformed requests cost a line each, and a flood of them a few lines."""
+"""Tests that a malformed request logs one line, and a flood of them only a few lines."""
 
 import asyncio
 import logging

@@ -1,4 +1,4 @@
-"""A node asks to be taken in over the wire: by password and by token, through front end and daemon."""
+"""Tests a join by password and by token, over TLS through pveproxy and pvedaemon."""
 
 from __future__ import annotations
 

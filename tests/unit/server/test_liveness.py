@@ -1,4 +1,4 @@
-"""A slow node is waited for; a dead one is not."""
+"""Tests that a request waits for a slow node, but not for a dead one."""
 
 import asyncio
 import time

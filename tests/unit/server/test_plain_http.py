@@ -1,4 +1,4 @@
-"""Who types http:// comes to the page by https, and TLS goes on as before."""
+"""Tests that plain HTTP is redirected to HTTPS, and that TLS still works."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""SPICE's proxy on two nodes: by a ticket to the guest's node, TLS from end to end, and nothing else."""
+"""Tests the SPICE proxy on two nodes: a ticket leads only to its guest's node, with end-to-end TLS."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who has not logged in can't take pveproxy's memory."""
+"""Tests that unauthenticated clients can't exhaust pveproxy's memory."""
 
 from __future__ import annotations
 

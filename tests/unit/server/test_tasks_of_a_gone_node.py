@@ -1,4 +1,4 @@
-"""The task list of a node that is gone: told by any other node, from memory."""
+"""Tests that any node serves the task list of an unreachable node from memory."""
 
 import time
 from typing import TYPE_CHECKING

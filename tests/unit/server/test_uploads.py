@@ -1,4 +1,4 @@
-"""Files that are sent along: never held whole, also on their way to another node, and refused early."""
+"""Tests that uploads are streamed, also when forwarded to another node, and are refused early."""
 
 import asyncio
 import hashlib

@@ -1,4 +1,4 @@
-"""Websockets of methods: here and through another node over mTLS; a node's shell over one."""
+"""Tests the websockets of methods, locally and forwarded over mTLS, and a node's shell."""
 
 import asyncio
 import time

@@ -1,4 +1,4 @@
-"""What the daemons load: memory is spent on what they use."""
+"""Tests that the daemons save memory by importing only the modules that they use."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""Files that come into a storage: whole under their name or not at all."""
+"""Tests that a new file appears on a storage either complete or not at all."""
 
 import hashlib
 from collections.abc import AsyncIterator

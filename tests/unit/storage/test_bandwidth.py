@@ -1,4 +1,4 @@
-"""How fast a copy may go."""
+"""Tests the bandwidth limits of copies."""
 
 from __future__ import annotations
 

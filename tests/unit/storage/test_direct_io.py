@@ -1,4 +1,4 @@
-"""Which files are written past the page cache."""
+"""Tests which files are written with direct I/O."""
 
 from __future__ import annotations
 

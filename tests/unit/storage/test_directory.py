@@ -1,4 +1,4 @@
-"""A directory of images: allocation, import, and what is refused before anything is written."""
+"""Tests a directory storage: allocation, import, and the checks before any write."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Snapshots, bases and linked clones on a directory: what they keep, and what is refused."""
+"""Tests snapshots, base images and linked clones on a directory storage."""
 
 from __future__ import annotations
 

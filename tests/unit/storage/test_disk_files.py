@@ -1,4 +1,4 @@
-"""Disks' files and folders: what a daemon that is killed in the middle leaves behind."""
+"""Tests the files and folders that remain if the daemon is killed while it removes a disk."""
 
 from __future__ import annotations
 

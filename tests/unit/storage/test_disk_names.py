@@ -1,4 +1,4 @@
-"""The names of disks: taken apart, put together, and nothing else taken for one."""
+"""Tests parsing and printing the names of disks, and rejecting other names."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""A daemon that dies while it makes a volume leaves none.
+"""Tests that no volume remains if the daemon dies while creating it.
 
-At every step the whole node is copied, and a next daemon begins on the copy.
+The node is copied at every step, and a new daemon starts on the copy.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What is told of qemu-img's failures."""
+"""Tests the error messages for failures of qemu-img."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What every kind of storage owes its callers, whatever it is made of: one suite for all of them.
+"""Tests the contract that every kind of storage must fulfil.
 
-btrfs, ZFS and file servers are stood in for by directories here; tests/lab/test_storage_kinds.py and
-tests/lab/test_file_servers.py ask the real ones.
+Directories stand in for btrfs, ZFS and file servers here. tests/lab/test_storage_kinds.py and
+tests/lab/test_file_servers.py test the real ones.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Storages on file servers, with a stand-in for the programs that mount, unmount and ask the server."""
+"""Tests storages on file servers, with fakes of the programs that mount, unmount and query the server."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Storages on file servers by the API: their passwords, and what servers offer."""
+"""Tests the API of storages on file servers: their passwords, and the scan of a server."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Appliances from anywhere: what they describe is read, and nothing in them reaches a file of the node."""
+"""Tests reading untrusted OVF appliances, which must not reach any file of the node."""
 
 from __future__ import annotations
 

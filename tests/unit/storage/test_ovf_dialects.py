@@ -1,4 +1,4 @@
-"""Descriptors as VMware, VirtualBox and others write them give the machine that they describe."""
+"""Tests reading the OVF descriptors of VMware, VirtualBox and others."""
 
 from __future__ import annotations
 

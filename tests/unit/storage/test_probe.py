@@ -1,4 +1,4 @@
-"""A dead storage must not hang who asks."""
+"""Tests that a dead storage does not block its callers."""
 
 from __future__ import annotations
 

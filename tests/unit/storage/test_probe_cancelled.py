@@ -1,4 +1,4 @@
-"""A caller that is cancelled ends, even if its answer arrives at the same moment."""
+"""Tests that a cancelled caller ends, even if its answer arrives at the same moment."""
 
 import asyncio
 

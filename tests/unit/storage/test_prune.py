@@ -1,4 +1,4 @@
-"""Which backups stay."""
+"""Tests which backups the retention rules keep."""
 
 from __future__ import annotations
 

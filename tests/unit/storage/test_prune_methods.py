@@ -1,4 +1,4 @@
-"""Backups shown and pruned by the API."""
+"""Tests previewing and pruning backups through the API."""
 
 from __future__ import annotations
 

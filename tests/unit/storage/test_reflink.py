@@ -1,4 +1,4 @@
-"""Raw images that share their blocks. The kernel's call is stood in for: this machine's disks can't."""
+"""Tests reflink copies of raw images. The ioctl is faked, because the test host's file system may lack it."""
 
 from __future__ import annotations
 

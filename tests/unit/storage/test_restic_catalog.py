@@ -1,4 +1,4 @@
-"""Which snapshots are backups, and which may be forgotten."""
+"""Tests which restic snapshots are backups, and which may be forgotten."""
 
 import datetime
 import itertools

@@ -1,4 +1,4 @@
-"""Repositories of restic by the API: their settings, secrets, state and locks."""
+"""Tests the API of restic repositories: their settings, secrets, state and locks."""
 
 import base64
 import http.server

@@ -1,4 +1,4 @@
-"""storage.cfg is read, edited and printed without losing what is not known."""
+"""Tests that storage.cfg is read, edited and printed without losing unknown settings."""
 
 from __future__ import annotations
 

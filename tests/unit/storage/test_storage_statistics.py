@@ -1,4 +1,4 @@
-"""What a node tells about its storages."""
+"""Tests the statistics that a node publishes about its storages."""
 
 from __future__ import annotations
 

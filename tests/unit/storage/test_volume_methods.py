@@ -1,4 +1,4 @@
-"""Volumes by the API: uploads and downloads as tasks, a disk's copy; no name leads out of a storage."""
+"""Tests the API of volumes: uploads, downloads, copies, and protection against path traversal."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The ``zfs`` command: its words for what goes wrong become ours; zvols are asked for where there are any."""
+"""Tests the use of the ``zfs`` command: the translation of its errors, and zvols where they are available."""
 
 from __future__ import annotations
 

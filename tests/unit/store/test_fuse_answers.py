@@ -1,4 +1,4 @@
-"""No handler of the file system may leave a program waiting, whatever it fails with."""
+"""Tests that a file system handler always answers the calling program, whatever it raises."""
 
 from __future__ import annotations
 

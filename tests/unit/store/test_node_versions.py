@@ -1,4 +1,4 @@
-"""Versions and features are read from what nodes publish, and from notes of nodes that are off."""
+"""Tests reading versions and features from published records, and from stored notes for offline nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An acknowledgement goes to waiting members by datagram, or to all by multicast."""
+"""Tests that an acknowledgement goes to waiting members by datagram, or to all by multicast."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The daemon in local mode and clients over its socket, without root, FUSE and Corosync."""
+"""Tests the daemon in local mode and its socket clients, without root, FUSE or Corosync."""
 
 from __future__ import annotations
 

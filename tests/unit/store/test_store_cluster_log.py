@@ -1,4 +1,4 @@
-"""The cluster's log: what each node tells, and how it is put together."""
+"""Tests the cluster log: the entries that each node publishes, and how they are merged."""
 
 from __future__ import annotations
 

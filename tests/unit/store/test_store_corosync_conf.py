@@ -1,4 +1,4 @@
-"""A corosync.conf that is written by hand at /etc/pve is refused at its close, or spread."""
+"""Tests that a hand-edited corosync.conf in /etc/pve is either refused at close or distributed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the store's daemon brings along."""
+"""Tests the imports of the store's daemon."""
 
 from __future__ import annotations
 

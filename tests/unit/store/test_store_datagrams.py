@@ -1,4 +1,4 @@
-"""Datagrams past Corosync: who is heard, and that nothing else is."""
+"""Tests that the datagram transport delivers the members' messages and drops all others."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the database holds after its records, and what a membership source makes of corosync.conf."""
+"""Tests the database's content after its records, and reading the membership from corosync.conf."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The file system asked as the kernel asks it, where a mount can't make the moment."""
+"""Tests failed closes by calling the file system directly, because a real mount can't force the timing."""
 
 from __future__ import annotations
 

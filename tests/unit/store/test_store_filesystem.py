@@ -1,4 +1,4 @@
-"""Requests that cross on their way: the file system's methods called as the kernel would, without a mount."""
+"""Tests concurrent requests by calling the file system's methods as the kernel would, without a mount."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Syncing without blocking, by the kernel and by a thread."""
+"""Tests non-blocking syncs, by the kernel and by a thread."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Workers that are resumed by the kernel's requests."""
+"""Tests the FUSE workers, which the kernel's requests resume."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the group tells of the QDevice's vote, in whichever order it hears what Corosync says."""
+"""Tests how the group reports the QDevice's vote, for each order of Corosync's events."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""When an open file has something to commit, and what is read through it."""
+"""Tests when an open file has data to commit, and what reads through it return."""
 
 from __future__ import annotations
 

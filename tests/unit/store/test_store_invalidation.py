@@ -1,4 +1,4 @@
-"""Notifications to the kernel: in order, and never stuck for good."""
+"""Tests that cache invalidations reach the kernel in order and never block for ever."""
 
 from __future__ import annotations
 

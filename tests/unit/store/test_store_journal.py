@@ -1,4 +1,4 @@
-"""What the journal gives back after a crash, whatever the crash left of it."""
+"""Tests which records the journal recovers after a crash."""
 
 from __future__ import annotations
 

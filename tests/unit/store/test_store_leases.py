@@ -1,4 +1,4 @@
-"""Leases: one owner at a time, in memory only."""
+"""Tests leases, which have one owner at a time and exist only in memory."""
 
 from __future__ import annotations
 

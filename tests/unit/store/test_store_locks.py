@@ -1,4 +1,4 @@
-"""Who may renew a lock directory, and when it may be broken."""
+"""Tests which node may renew a lock directory, and when a lock may be broken."""
 
 from __future__ import annotations
 

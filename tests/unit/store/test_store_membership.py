@@ -1,4 +1,4 @@
-"""Who is in the cluster, as corosync.conf and the store's group say together."""
+"""Tests deriving the membership from corosync.conf and the store's group."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The socket between pve-cluster and the other daemons, whose packages differ while a node is upgraded."""
+"""Tests the socket protocol between pve-cluster and the other daemons across package versions."""
 
 from __future__ import annotations
 

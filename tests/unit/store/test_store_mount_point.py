@@ -1,4 +1,4 @@
-"""The folder beneath /etc/pve, as root and without: what is written there would never reach the store."""
+"""Tests protecting the folder beneath /etc/pve, as root and not. Writes to it would never reach the store."""
 
 from __future__ import annotations
 

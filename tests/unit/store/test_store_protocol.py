@@ -1,4 +1,4 @@
-"""The protocol's parts: bytes on the wire, frames, votes and views, origins, checksums."""
+"""Tests the protocol's parts: wire format, frames, votes and views, origins and checksums."""
 
 from __future__ import annotations
 

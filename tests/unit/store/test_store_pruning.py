@@ -1,4 +1,4 @@
-"""What the history forgets."""
+"""Tests pruning the history."""
 
 from __future__ import annotations
 

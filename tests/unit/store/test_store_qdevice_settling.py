@@ -1,4 +1,4 @@
-"""How long the QDevice's vote must be held, from corosync.conf."""
+"""Tests deriving from corosync.conf how long the QDevice's vote must be held."""
 
 from __future__ import annotations
 

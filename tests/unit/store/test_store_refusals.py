@@ -1,4 +1,4 @@
-"""The errno of each change that the tree refuses, for instance because another node was first."""
+"""Tests the errno of each change that the tree refuses, for instance because another node was first."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One replica among three, message by message: who is answered when."""
+"""Tests one replica of three, message by message: when it answers each request."""
 
 from __future__ import annotations
 

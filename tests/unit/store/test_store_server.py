@@ -1,4 +1,4 @@
-"""What the socket lets whom see and do."""
+"""Tests what each client of the store's socket may see and do."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a replica does when it stood still, or when its disk is late, full or locked."""
+"""Tests a replica that was paused, or whose disk is slow, full or locked."""
 
 from __future__ import annotations
 

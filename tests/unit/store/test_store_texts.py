@@ -1,4 +1,4 @@
-"""Files of the store keep their bytes, whatever these are, and can be shown."""
+"""Tests that the store's files keep arbitrary bytes and can be displayed."""
 
 from __future__ import annotations
 

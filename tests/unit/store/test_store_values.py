@@ -1,4 +1,4 @@
-"""What nodes tell in memory only lives as long as it was told to."""
+"""Tests that published values expire after their lifetime."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sockets handed over by systemd, in a process of their own that has them as descriptor 3."""
+"""Tests systemd's socket activation, in a child process that has the socket as descriptor 3."""
 
 from __future__ import annotations
 

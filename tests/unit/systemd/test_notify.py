@@ -1,4 +1,4 @@
-"""sd_notify."""
+"""Tests sd_notify."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A log that can't be written stops no task, and nobody who reads along misses a line."""
+"""Tests that an unwritable log stops no task, and that its followers miss no line."""
 
 from __future__ import annotations
 

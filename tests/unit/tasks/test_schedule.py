@@ -1,4 +1,4 @@
-"""The jobs of jobs.cfg: which are due, and that each run is started once, on a node or in the cluster."""
+"""Tests which jobs of jobs.cfg are due, and that each run starts once per node or per cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node is taken out of the store, leaves step by step, and is told when it was removed."""
+"""Tests how a node is removed from the store, leaves step by step, and learns of its removal."""
 
 import asyncio
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Who may go, and what is said to who may not."""
+"""Tests when a node may leave or be removed, and the error messages if it may not."""
 
 from kvorum.cluster.leave.refusals import Leaver, leave_refusals, removal_refusals
 from kvorum.corosync import Configuration, ConfiguredNode, new_cluster

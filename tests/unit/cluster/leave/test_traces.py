@@ -1,4 +1,4 @@
-"""What files say of a node is taken out, and nothing else is touched."""
+"""Tests that references to a removed node are deleted from files, and that nothing else changes."""
 
 import json
 

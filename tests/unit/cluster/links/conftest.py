@@ -1,4 +1,4 @@
-"""Makes the small world of links for each test."""
+"""Provides a simulated cluster for each test of link changes."""
 
 import pytest
 from relink_world import World

@@ -1,4 +1,4 @@
-"""A cluster of three in memory, whose corosync connects over every link that each node can use."""
+"""Simulates a cluster of three whose Corosync connects over every link with usable addresses."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class PowerCut(BaseException):
 
 
 class Disk(MemoryStore):
-    """The store; it remembers every version of corosync.conf, and cuts the power where it is told to."""
+    """A store that records every version of corosync.conf and cuts the power at step ``cut_at``."""
 
     def __init__(self, node: str) -> None:
         super().__init__(node)
@@ -57,14 +57,14 @@ class Disk(MemoryStore):
 
 
 class World(Peers):
-    """The nodes as the one that changes something sees them."""
+    """The cluster as seen from the node that makes the change."""
 
     def __init__(self) -> None:
         self.store = Disk("n1")
         self.unusable: set[str] = set()
         """Addresses over which no link comes up."""
         self.says: dict[str, list[str]] = {}
-        """What nodes say when they are asked to look at addresses."""
+        """The problems that each node reports when it checks addresses."""
         self.late: list[str] = []
         self.down: set[int] = set()
         self.asked: list[tuple[str, str, str]] = []
@@ -72,7 +72,7 @@ class World(Peers):
         self.online: Sequence[str] = NODES
         self.expected = 99
         self.answering: set[str] = set()
-        """Addresses at which a node answers that is no member."""
+        """Addresses at which a node answers that is not a member."""
 
     async def begin(self, links: int = 2, online: Sequence[str] = NODES, text: str = "") -> None:
         await self.store.write("corosync.conf", text or configuration(links).text)
@@ -89,7 +89,7 @@ class World(Peers):
         self.store.set_membership(Membership("home", members, quorate=quorate, version=1, config_version=1))
 
     def meet(self) -> None:
-        """Who is listed at an address that it can use is here, after a while."""
+        """Updates the membership: only nodes with a usable address on link 0 are online."""
         usable = [n.name for n in self.now.nodes if n.addresses[0] not in self.unusable]
         self.members([name for name in self.online if name in usable])
 
@@ -104,7 +104,7 @@ class World(Peers):
         return Configuration.read(file.text)
 
     def relinker(self) -> Relinker:
-        """A daemon's: another one after each power cut."""
+        """Returns a new ``Relinker``, as a daemon has after a power cut."""
         return Relinker(self.store, self, self.followed, connect_s=0.0, expect=self.expect, reach=self.reach)
 
     async def reach(self, store: Store, own: str, others: Mapping[str, str]) -> list[str]:

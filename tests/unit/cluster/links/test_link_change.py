@@ -1,4 +1,4 @@
-"""A link's change, as corosync can follow it."""
+"""Tests that a link change is split into versions that Corosync can apply."""
 
 from __future__ import annotations
 

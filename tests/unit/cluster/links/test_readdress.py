@@ -1,4 +1,4 @@
-"""A node has another address on link 0: it stands aside and comes back with it, or all is as before."""
+"""Tests changing a node's address on link 0: the node leaves and returns, or the change is undone."""
 
 from __future__ import annotations
 

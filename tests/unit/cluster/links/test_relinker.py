@@ -1,4 +1,4 @@
-"""A link's change is carried out or taken back, also when who makes it loses power at any moment."""
+"""Tests that a link change is completed or undone, even if its node loses power at any moment."""
 
 from __future__ import annotations
 

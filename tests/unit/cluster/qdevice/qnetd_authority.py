@@ -1,4 +1,4 @@
-"""An authority of the tests' own, which does what corosync-qnetd-certutil does."""
+"""A certificate authority for tests, which replaces corosync-qnetd-certutil."""
 
 import datetime
 
@@ -12,7 +12,7 @@ NOW = datetime.datetime(2026, 11, 28, tzinfo=datetime.UTC)
 
 
 class Authority:
-    """Signs requests."""
+    """Signs certificate requests."""
 
     def __init__(self) -> None:
         self.key = rsa.generate_private_key(public_exponent=65537, key_size=2048)

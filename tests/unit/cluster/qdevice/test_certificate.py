@@ -1,4 +1,4 @@
-"""The cluster's certificate for QNetd, signed by an authority of the test's own."""
+"""Tests the cluster's certificate for QNetd, with a test authority."""
 
 import base64
 

@@ -1,4 +1,4 @@
-"""Setup and removal against a store in memory: carried through, or set back, at every step that can break."""
+"""Tests that QDevice setup and removal are completed or undone, whichever step fails."""
 
 from __future__ import annotations
 

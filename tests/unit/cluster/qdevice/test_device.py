@@ -1,4 +1,4 @@
-"""The quorum device in corosync.conf."""
+"""Tests the quorum device's section in corosync.conf."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""What corosync-qdevice says of itself."""
+"""Tests reading the status of corosync-qdevice."""
 
 import asyncio
 from pathlib import Path

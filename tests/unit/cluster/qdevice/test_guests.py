@@ -1,4 +1,4 @@
-"""A QDevice that is a guest of the cluster is found by what the guests' configurations and the kernel say."""
+"""Tests detecting a QDevice that is a guest of the cluster, from guest configurations and kernel data."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""QNetd's machine as a setup finds it: off, masked, broken, or serving already."""
+"""Tests the setup on a host whose QNetd is off, masked, broken or already running."""
 
 from __future__ import annotations
 

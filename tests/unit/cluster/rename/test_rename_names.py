@@ -1,4 +1,4 @@
-"""What files say of a node is said by its new name, and nothing else is touched."""
+"""Tests that references to a renamed node get the new name, and that nothing else changes."""
 
 from __future__ import annotations
 

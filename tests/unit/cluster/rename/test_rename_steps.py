@@ -1,4 +1,4 @@
-"""A node is renamed, or keeps its name: power cut at any moment of it, in a small world of its own."""
+"""Tests in a simulation that a node has either its new or its old name after a power cut at any step."""
 
 from __future__ import annotations
 

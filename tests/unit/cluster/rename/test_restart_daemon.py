@@ -1,4 +1,4 @@
-"""After a renaming the daemon starts anew, but never in the middle of another change of the cluster."""
+"""Tests that the daemon restarts after a rename, but never during another change of the cluster."""
 
 from __future__ import annotations
 

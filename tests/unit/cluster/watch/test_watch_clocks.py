@@ -1,4 +1,4 @@
-"""How far clocks are apart, and whose is wrong."""
+"""Tests measuring the offsets between clocks, and finding the wrong clock."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A link's state, latency and loss, from what Corosync counts."""
+"""Tests deriving a link's state, latency and loss from Corosync's counters."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A node looks after its links and its peers' clocks, over real TLS, and says what changed once."""
+"""Tests over real TLS that a node monitors its links and its peers' clocks, and reports each change once."""
 
 from __future__ import annotations
 
