@@ -94,7 +94,7 @@ def test_a_seed_repeats_its_walk_in_another_process() -> None:
 
 
 def calm(shape: Shape) -> World:
-    """Return a cluster that works."""
+    """Returns a healthy cluster."""
     world = World(random.Random(1), shape)
     world.run(30)
     return world
@@ -159,9 +159,7 @@ def test_a_node_without_ha_guests_is_never_reset() -> None:
 
 
 def paused_between_the_look_at_the_lease_and_the_feeding(seed: int) -> None:
-    """n3 is cut off; its LRM is paused while the lease just holds, and feeds just before the watchdog
-    fires.
-    """
+    """n3 is cut off. Its LRM pauses just before the lease ends, then feeds the watchdog just in time."""
     world = World(random.Random(seed), THREE)
     world.run(30)
     node = world.hosts["n3"]
@@ -217,7 +215,7 @@ def test_a_majority_by_new_votes_alone_takes_nothing_over(monkeypatch: Patch) ->
 
 
 def device_given_to_a_node_whose_lrm_was_paused(seed: int) -> None:
-    """n2 renews its lease by the device's vote, while the LRM of n1 is paused. Then n1 gets that vote."""
+    """n2 renews its lease with the QDevice's vote while n1's LRM is paused. Then n1 gets that vote."""
     world = World(random.Random(seed), DEVICE)
     world.run(30)
     paused, alone = world.hosts["n1"], world.hosts["n2"]
@@ -354,7 +352,7 @@ class Mutation:
     mutate: Callable[[Patch], None]
     shape: Shape = THREE
     first: int = 0
-    """The first seed, near one that catches a rare fault."""
+    """The first seed to try. It is close to one that triggers the rare fault."""
 
 
 MUTATIONS = [

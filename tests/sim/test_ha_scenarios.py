@@ -115,7 +115,7 @@ def test_a_guest_that_was_being_created_when_its_node_died_is_not_recovered() ->
 
 
 def outcome(events: Iterable[Mapping[str, Any]]) -> dict[str, Any]:
-    """Return what counts of a scenario: each resource's end and route, the fenced nodes, the errors."""
+    """Returns a scenario's result: each resource's final state and route, the fenced nodes, the errors."""
     found: dict[str, Any] = {"final": {}, "route": {}, "fenced": [], "error": set()}
     for event in events:
         match event["kind"]:

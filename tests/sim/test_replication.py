@@ -25,7 +25,7 @@ STEPS = 40
 
 
 class Died(BaseException):
-    """The power of the target failed."""
+    """The target has lost power."""
 
 
 class FakeVolumes(Volumes):
@@ -78,14 +78,14 @@ class FakeVolumes(Volumes):
 
 @dataclass
 class Guest:
-    """The source's guest; ``written`` is what QEMU recorded since each point, by disk."""
+    """The source's guest. ``written`` has QEMU's dirty blocks since each restore point, by disk."""
 
     identity: str
     disks: dict[str, list[int]]
     written: dict[str, dict[str, set[int]]] = field(default_factory=dict)
 
     def since(self, base: str) -> dict[str, set[int]]:
-        """What was written since a point, for the disks of which that is known."""
+        """Returns the blocks written since a restore point, for the disks that have such a record."""
         return self.written.get(base, {})
 
 
@@ -105,7 +105,7 @@ class Walk:
         self.sent_too_much = 0
 
     def step(self) -> None:
-        """The target dies when its steps are used up."""
+        """Counts a step of the target, and raises ``Died`` when none is left."""
         if self.left == 0:
             raise Died
         self.left -= 1
@@ -120,7 +120,7 @@ class Walk:
         ]
 
     def change(self) -> None:
-        """Something happens to the guest."""
+        """Makes a random change to the guest."""
         guest, choice = self.guest, self.random.random()
         key = self.random.choice(sorted(guest.disks))
         if choice < 0.7:
@@ -130,7 +130,7 @@ class Walk:
                 if key in written:
                     written[key].add(at)
         elif choice < 0.74:
-            guest.disks[key] += [0] * 3  # what QEMU has recorded stays
+            guest.disks[key] += [0] * 3  # QEMU keeps its dirty bitmaps
         elif choice < 0.78:
             guest.written.clear()
         elif choice < 0.84:
@@ -145,7 +145,7 @@ class Walk:
             self.guest = self.new_guest()
 
     async def run(self) -> bool:
-        """One run of the job. The target dies at any step of it, or not: then this returns true."""
+        """Runs the job once. Returns true unless the target dies at one of its steps."""
         self.left = self.random.choice((-1, self.random.randrange(25)))
         guest = self.guest
         try:
@@ -192,7 +192,7 @@ class Walk:
             target[at] = block
 
     def check(self) -> None:
-        """Each restore point that is offered has all disks as they were; no completed one is missing."""
+        """Checks that every restore point has the right data on all disks, and that none is missing."""
         replica = self.replicas.read("100-0")
         if replica is None:
             return
@@ -207,13 +207,13 @@ class Walk:
 
 @pytest.fixture(autouse=True)
 def quick_disk(monkeypatch: pytest.MonkeyPatch) -> None:
-    """No sync: what dies here is no power."""
+    """Skips syncs, because no real power cut happens here."""
     monkeypatch.setattr(durable, "write", lambda path, data: path.write_bytes(data))
     monkeypatch.setattr(durable, "remove", lambda path: path.unlink())
 
 
 async def walk(seed: int, folder: Path) -> int:
-    """Walk, and let one more run come to its end; returns how many have."""
+    """Runs a walk and then one complete run of the job. Returns the number of completed runs."""
     folder.mkdir()
     it = Walk(seed, folder)
     for _ in range(STEPS):

@@ -169,7 +169,7 @@ class Mutation:
     mutate: Callable[[Patch], None]
     seeds: int = 100
     first: int = 0
-    """The first seed, for a mutation that few seeds see."""
+    """The first seed to try, for a mutation that few seeds detect."""
     shape: dict[str, int | bool] = field(default_factory=dict)
 
 

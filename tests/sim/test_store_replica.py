@@ -45,7 +45,7 @@ def test_two_nodes_and_a_qdevice_never_fork(block: int) -> None:
 
 
 def test_nodes_without_datagrams_write_with_the_others() -> None:
-    """All messages of such a node go through Corosync; from none to all nodes are so."""
+    """Such a node sends all messages through Corosync. The number of such nodes ranges from none to all."""
     counts: Counter[str] = Counter()
     for seed in range(max(60, SEEDS // 8)):
         it = world.World(seed)

@@ -27,7 +27,7 @@ def test_no_acknowledged_write_is_lost(part: int) -> None:
 def test_a_qnetd_that_gives_the_vote_away_before_the_others_know_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """The test of the test, and why lms has to wait for longer."""
+    """Checks the simulation itself, and shows why lms needs a longer wait."""
     monkeypatch.setattr(votes.RingVotes, "nacks_first", False)
     with pytest.raises(AssertionError, match="was acknowledged and is lost"):
         for seed in range(400):

@@ -16,7 +16,7 @@ def three() -> object:
 
 
 def slow_member() -> tuple[Outcome | None, Outcome | None]:
-    """What became of a write after 4.9 s and after 7 s, when n3's disk hangs for 20 s."""
+    """Returns a write's outcome after 4.4 s and after 7 s, while n3's disk hangs for 20 s."""
     it = three()
     slow = it.nodes[3]
     slow.stuck_until = it.now + 20
@@ -89,7 +89,7 @@ def test_who_has_another_address_meets_the_others_anew_and_writes_wait_for_it(mo
 
 
 def test_the_checker_hears_nothing_of_a_swap_that_expected_what_was_dropped() -> None:
-    """The request was carried out anew, so the same content is there as another version (seed 76928)."""
+    """The request was applied again, so the file has the same content in another version (seed 76928)."""
     it = three()
     node = it.nodes[1]
 

@@ -19,7 +19,7 @@ Package = tuple[int, int]
 
 
 def turned(version: int) -> Format:
-    """A made-up version of the wire."""
+    """Returns an invented version of the wire format."""
     head = b"version %d" % version
 
     def decode(data: bytes) -> messages.Message:
@@ -33,7 +33,7 @@ ALL = {3: FORMATS[3], 4: turned(4), 5: turned(5), 6: turned(6)}
 
 
 class Upgrades(world.World):
-    """Nodes whose packages differ."""
+    """A world whose nodes run different packages."""
 
     def __init__(self, seed: int, package: Package = OLD, **shape: object) -> None:
         super().__init__(seed, **shape)
@@ -41,11 +41,11 @@ class Upgrades(world.World):
 
     def wire_of(self, node: object) -> Wire:
         oldest, newest = package = self.packages[node.id]
-        name = "" if package == OLD else f"0.{newest}.0"  # the first package does not tell its version
+        name = "" if package == OLD else f"0.{newest}.0"  # the first package does not report its version
         return Wire(name, {version: ALL[version] for version in range(oldest, newest + 1)})
 
     def install(self, node: object, package: Package) -> None:
-        """The node's store is restarted with another package."""
+        """Restarts the node's store with another package."""
         if node.replica is not None:
             self.crash(node, power=False)
         self.packages[node.id] = package
@@ -53,7 +53,7 @@ class Upgrades(world.World):
 
     @property
     def spoken(self) -> set[int]:
-        """What the members speak now."""
+        """Returns the wire versions that the members use now."""
         return {node.replica._state.wire.version for node in self.alive()}
 
     def check_all_write(self) -> None:
@@ -94,7 +94,7 @@ def test_the_others_write_on_while_a_node_is_upgraded() -> None:
 
 @pytest.mark.parametrize("seed", range(40))
 def test_nothing_is_lost_while_packages_change_at_any_moment(seed: int) -> None:
-    """Each node goes one step up or back between faults; neighbours always have a version in common."""
+    """Between faults, each node moves one package up or down. Adjacent packages share a wire version."""
     it = Upgrades(seed, NEW)
     for node in it.nodes.values():
         it.start(node)

@@ -31,7 +31,7 @@ CHANGES = [
 ]
 SOAK = bool(os.environ.get("KVORUM_SOAK"))
 WALKS = 60
-"""Walks of each change in CI."""
+"""The number of walks for each change in CI."""
 SEEDS = range(20)
 STEPS_MOST = 400
 
@@ -46,7 +46,7 @@ def configuration(votes: tuple[int, ...], version: int) -> Configuration:
 
 @dataclass
 class Node:
-    """What outlives a power cut is ``store``, ``file`` and ``trial``."""
+    """A simulated node. Only ``store``, ``file`` and ``trial`` survive a power cut."""
 
     number: int
     store: Configuration
@@ -74,7 +74,10 @@ class World:
         return next(side for side in self.sides if node.number in side)
 
     def quorate(self, side: frozenset[int]) -> bool:
-        """Each member casts the votes that its own configuration gives it; the most expected counts."""
+        """Returns whether a side has quorum.
+
+        Each member casts the votes that its own configuration gives it. The highest expected total counts.
+        """
         here = self.members(side)
         expected = max((m.running.total_votes for m in here if m.running), default=1)
         votes = sum(
@@ -83,7 +86,7 @@ class World:
         return 2 * votes > expected
 
     def meet(self) -> None:
-        """A membership is formed: older versions are thrown out; a quorate one brings its store together."""
+        """Forms the memberships: expels nodes with older versions, and syncs the store of a quorate side."""
         for side in self.sides:
             here = self.members(side)
             newest = max((m.running.config_version for m in here if m.running), default=0)
@@ -95,7 +98,7 @@ class World:
                 for member in self.members(side):
                     member.store = lead
 
-    # the faults
+    # Faults
 
     def cut_power(self, numbers: tuple[int, ...]) -> None:
         for number in numbers:
@@ -114,10 +117,10 @@ class World:
                 node.up, node.running, node.since = True, node.file, self.now
         self.meet()
 
-    # what each node's pvedaemon does: one step at a time
+    # The steps of each node's pvedaemon
 
     def step(self) -> bool:
-        """One step of one node, whichever is next by chance; whether there was any."""
+        """Lets a random node take one step. Returns whether any node had a step to take."""
         ready = [node for node in self.nodes.values() if node.up]
         self.chance.shuffle(ready)
         return any(self._step(node) for node in ready)
@@ -178,7 +181,7 @@ class World:
                 return False
 
     def run(self, seconds: float) -> None:
-        """Let time pass; whenever nothing is left to do, a second goes by."""
+        """Lets time pass. The clock advances by a second whenever no node has a step to take."""
         until = self.now + seconds
         for _ in range(STEPS_MOST):
             if self.step():
@@ -189,7 +192,7 @@ class World:
                 self.now += 1.0
         raise AssertionError(f"it does not come to rest: {self}")
 
-    # what must hold
+    # Invariants
 
     def watch(self) -> None:
         quorate = [side for side in self.sides if self.quorate(side)]
@@ -218,13 +221,13 @@ def cuts(count: int) -> Iterator[tuple[str, tuple[int, ...]]]:
 
 
 def write(w: World, new: Configuration, reached: int) -> None:
-    """The store's write reaches one member's disk after another; acknowledged when it has reached all."""
+    """Writes to the stores of the first ``reached`` members. A write is acknowledged once all have it."""
     for node in list(w.nodes.values())[:reached]:
         node.store = new
 
 
 def walks(count: int, seed: int) -> list[tuple[int, str, tuple[int, ...], int, int]]:
-    """(seed, fault, nodes, members that the write reached, steps before the cut): all, or a sample."""
+    """Returns all walks or a sample: (seed, fault, nodes, members with the write, steps before the cut)."""
     every = [
         (order, kind, numbers, reached, steps)
         for order in SEEDS
@@ -264,7 +267,7 @@ def test_cut_at_any_step_it_is_wholly_in_or_wholly_out(
 
 
 def again(w: World, after: tuple[int, ...]) -> None:
-    """The second try works, whatever became of the first."""
+    """Checks that a second attempt succeeds, whatever the outcome of the first."""
     now = w.nodes[1].file
     new = configuration(after, now.config_version + 1)
     write(w, new, len(w.nodes))
@@ -273,7 +276,7 @@ def again(w: World, after: tuple[int, ...]) -> None:
 
 
 def test_two_votes_at_once_would_let_two_go_on() -> None:
-    """What ``judge`` refuses as too large is no fancy: cut at the right step, both sides have quorum."""
+    """``judge`` is right to refuse this change: after a cut at the right step, both sides have quorum."""
     old, new = configuration((1, 1, 1), 5), configuration((1, 1, 3), 6)
     assert any("too large" in error for error in judge(old, new.text, {1, 2, 3}).errors)
     w = world(old, 1)

@@ -40,7 +40,7 @@ async def confirm_off(request: web.Request) -> web.Response:
 
 
 async def outlook(request: web.Request) -> web.Response:
-    """Answers with the effect of each node's failure: HA guests start on pve3, unless pve3 has failed."""
+    """Answers with the effect of each node's failure. HA guests always get the target pve3."""
     world = request.app[WORLD]
     rows = []
     for node in world.votes:

@@ -64,7 +64,7 @@ class TestLogin:
 
 
 def with_security_key(page: Page, server: Any) -> Page:
-    """Give the browser a key, and open the page by a name: keys don't work at IP addresses."""
+    """Gives the browser a security key. Opens the page by name, since keys don't work on IP addresses."""
     page.goto(server.address.replace("127.0.0.1", "localhost"))
     devices = page.context.new_cdp_session(page)
     devices.send("WebAuthn.enable")

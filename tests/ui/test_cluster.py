@@ -25,7 +25,7 @@ INFORMATION = base64.b64encode(
 
 
 def changes(server: Any) -> list[tuple[str, str, dict[str, str]]]:
-    """What the page asked to be changed, logins left out."""
+    """Returns the page's write requests, without logins."""
     return [request for request in server.world.requests if request[1] != "/access/ticket"]
 
 
@@ -236,7 +236,7 @@ class TestJoin:
         expect(dialog.get_by_role("log")).to_contain_text("request addition of this node")
         with alone.expect_response(lambda it: it.url.endswith("/access/ticket") and it.status == 401):
             server.world.joining = True
-            server.world.epoch += 1  # its streams end
+            server.world.epoch += 1  # ends the event streams
         server.world.joining, server.world.hold_at = False, None
         expect(dialog).to_contain_text("The node has joined the cluster.")
         expect(alone.locator("#password")).to_have_count(0)
@@ -374,7 +374,7 @@ class TestDevice:
         assert answered == {"address": "10.0.0.50", "answer": "LINE", "install": "1"}
 
     def test_its_daemon_is_looked_at_while_it_is_on_the_screen(self, tab: Page, server: Any) -> None:
-        """No event tells of it: it comes up some seconds after the setup, and may lose its host."""
+        """No event reports its state. It connects some seconds after the setup, and may lose its host."""
         server.world.device = {"QNetd host": "10.0.0.50:5403", "State": "Connecting"}
         tab.reload()
         device = tab.get_by_role("region", name="QDevice")

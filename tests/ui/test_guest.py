@@ -21,7 +21,7 @@ def visit(page: Page, place: str) -> None:
 
 
 def last(server: Any) -> tuple[str, str, dict[str, str]]:
-    """What the page asked to be changed last."""
+    """Returns the page's last write request."""
     request: tuple[str, str, dict[str, str]] = server.world.requests[-1]
     return request
 
@@ -36,7 +36,7 @@ def row(page: Page, name: str) -> Any:
 
 
 def choose(page: Page, part: str, what: str) -> None:
-    """A part's menu."""
+    """Chooses an item from the menu of a hardware part."""
     page.get_by_role("button", name=f"Actions for {part}").click()
     page.get_by_role("menuitem", name=what).click()
 
@@ -128,7 +128,7 @@ class TestConsole:
 
 
 def wait_until(page: Page, met: Any, deadline_ms: int = 10_000) -> None:
-    """Let the browser go on until something holds at the server."""
+    """Lets the browser run until a condition holds at the server."""
     for _ in range(deadline_ms // 50):
         if met():
             return

@@ -13,13 +13,13 @@ COMMAND = "systemctl enable --now pve-ha-lrm pve-ha-crm"
 
 
 def open_tab(page: Page) -> Locator:
-    """The guests under HA."""
+    """Opens the HA tab and returns its list of guests."""
     page.get_by_role("tab", name="HA", exact=True).click()
     return page.get_by_role("region", name="VMs under HA")
 
 
 def manage(page: Page, vmid: int) -> Locator:
-    """The dialog behind a guest's menu More."""
+    """Opens a guest's HA dialog from its menu More."""
     page.evaluate(f"location.hash = '#/guest/{vmid}'")
     page.get_by_role("button", name="More", exact=True).click()
     page.get_by_role("menuitem", name="Manage HA").click()

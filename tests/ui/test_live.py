@@ -21,7 +21,7 @@ SHOW = """() => {
 
 @pytest.fixture
 def until(page: Page) -> Callable[[Callable[[], bool]], None]:
-    """Waits until something holds in the fake world, while the page goes on."""
+    """Returns a function that lets the page run until a condition holds in the fake world."""
 
     def wait(holds: Callable[[], bool]) -> None:
         for _ in range(500):
@@ -123,7 +123,7 @@ def test_a_stream_that_is_held_back_is_said_and_the_page_asks_slowly(
     page.clock.run_for(6_000)
     expect(tree_row(page, "mail")).to_contain_text("running")
     world.events = "told"
-    for _ in range(40):  # a second at a time: the answer comes by the true clock
+    for _ in range(40):  # a second at a time, because the answer takes real time
         page.clock.run_for(1_000)
         page.wait_for_timeout(50)
         if world.streams == 1:

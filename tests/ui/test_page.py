@@ -13,7 +13,7 @@ LOGIN = re.compile("Log in")
 
 
 def changes(server: Any) -> list[tuple[str, str, dict[str, str]]]:
-    """What the page asked to be changed, logins left out."""
+    """Returns the page's write requests, without logins."""
     return [request for request in server.world.requests if request[1] != "/access/ticket"]
 
 
@@ -351,7 +351,7 @@ def brightness(page: Page) -> float:
 
 
 def test_a_guest_that_has_just_moved_is_no_error(page: Page, server: Any) -> None:
-    """The list of all guests may name its old node for a moment, which no longer has it."""
+    """For a moment, the cluster's list may still show the guest on its former node."""
     choose_guest(page, "web")
     expect(page.get_by_role("region", name="Configuration")).to_contain_text("scsi0")
     world = server.world

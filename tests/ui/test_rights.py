@@ -22,7 +22,7 @@ def few(open_page: Any, logged_in: Any, server: Any) -> Page:
 
 @pytest.fixture
 def auditor(open_page: Any, logged_in: Any, server: Any) -> Page:
-    """The page of a user who may see all and change nothing."""
+    """The page of a user who may see everything and change nothing."""
     server.world.granted = AUDITOR
     shown: Page = logged_in(open_page())
     return shown
@@ -33,7 +33,7 @@ def visit(page: Page, place: str) -> None:
 
 
 def places(page: Page) -> list[str]:
-    """The addresses of a place's tabs."""
+    """Returns the addresses of the current view's tabs."""
     links = page.locator(".kv-tabs a").evaluate_all("all => all.map(link => link.getAttribute('href'))")
     return [str(link).removeprefix("#/") for link in links]
 

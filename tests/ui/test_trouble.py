@@ -22,7 +22,7 @@ PLACES = [
 
 @pytest.fixture
 def halved(open_page: Any, logged_in: Any, complaints: Any) -> Any:
-    """The page whose further code can't be fetched: only what the login page had is there."""
+    """A page that can't load any scripts beyond those of the login page."""
     page = open_page()
     expect(page.locator("#password")).to_be_visible()
     had = page.evaluate("performance.getEntriesByType('resource').map(one => one.name)")

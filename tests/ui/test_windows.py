@@ -19,7 +19,7 @@ Windows = Callable[[int], list[Page]]
 
 @pytest.fixture
 def windows(page: Page, kept_context: BrowserContext, server: Any) -> Iterator[Windows]:
-    """Opens so many more windows beside ``page``."""
+    """Yields a function that opens more windows beside ``page``."""
     opened: list[Page] = []
 
     def open_them(count: int) -> list[Page]:
@@ -76,7 +76,7 @@ def test_ten_windows_live_two_of_them_with_a_running_log_and_closing_disturbs_no
     until(page, lambda: world.streams == 3)
     all_hear(server, pages, "running")
     left = dict(enumerate(pages))
-    for number in (9, 1, 2, 3, 5, 6, 7, 8):  # ``page`` reads for all at first; it is closed by its fixture
+    for number in (9, 1, 2, 3, 5, 6, 7, 8):  # ``page`` reads the stream at first; its fixture closes it
         left.pop(number).close()
         task.log.append(f"window {number} closed")
         expect(log).to_contain_text(f"window {number} closed")

@@ -71,7 +71,7 @@ async def test_a_ticket_renews_itself_and_not_another_users(world: World) -> Non
 
 
 async def test_roots_session_is_renewed_over_a_join_and_nobody_elses_is(world: World) -> None:
-    """The node's store becomes the cluster's, with its keys and its users."""
+    """A join replaces the node's store with the cluster's, including keys and users."""
     await world.call("PUT", "/access/password", userid="joe@pve", password="correct horse")
     root = str((await world.login("root@pam", PASSWORD))["ticket"])
     joe = str((await world.login("joe@pve", "correct horse"))["ticket"])
@@ -245,7 +245,7 @@ async def test_groups_given_twice_are_refused_instead_of_half_checked(world: Wor
         await world.call("PUT", "/access/acl", path=path, roles="PVEUserAdmin", users="joe@pve")
     match = world.router.match("POST", "/access/users")
     given = [("userid", "c1@pve"), ("groups", "admins"), ("groups", "customers")]
-    world.caller.authorise(match, JOE, given)  # the last one counts there
+    world.caller.authorise(match, JOE, given)  # this check uses the last value
     with pytest.raises(ParameterError):
         await world.caller.call(match, JOE, given)
 
@@ -373,7 +373,7 @@ async def test_a_user_changes_its_password_by_showing_the_old_one(world: World) 
 
 
 async def generator(world: World, user: str = "joe@pve") -> pyotp.TOTP:
-    """Give a user a generator of one-time passwords."""
+    """Gives a user a TOTP generator."""
     totp = pyotp.TOTP(pyotp.random_base32(), name=user, issuer="test")
     now = pyotp.TOTP(totp.secret)
     await world.call(
@@ -393,7 +393,7 @@ async def totp(world: World) -> pyotp.TOTP:
 
     await world.call("PUT", "/access/password", userid="joe@pve", password="correct horse")
     made = await generator(world)
-    world.clock.now = time.time() + 120  # later than the password shown when it was added
+    world.clock.now = time.time() + 120  # later than the code that was used to add it
     return made
 
 

@@ -43,7 +43,7 @@ def test_a_ticket_names_its_user_on_every_node_with_the_same_keys(
 def test_keys_are_those_of_the_store_as_it_is_also_when_it_has_become_another(
     authentication: Authentication, store: MemoryStore, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """In a join, and in a leave, the database is replaced: its versions begin anew."""
+    """A join or a leave replaces the database, and its version numbers restart."""
     ticket, _ = authentication.issue("root@pam")
     assert authentication.identify(Credentials(ticket=ticket), changes=False) is not None
     other = MemoryStore("n1")
@@ -149,7 +149,7 @@ def test_a_nodes_word_is_good_for_one_call_only(
 async def test_only_nodes_that_the_cluster_lists_may_call(
     authentication: Authentication, store: MemoryStore
 ) -> None:
-    """A removed node's disk still has the keys, so its signature is right."""
+    """A removed node still has the keys on its disk, so its signature is valid."""
     word = Credentials(node_ticket=authentication.node_ticket("gone", CALL))
     with pytest.raises(AuthenticationError, match="the cluster has no node 'gone'"):
         authentication.identify(word, changes=True, call=CALL)

@@ -54,7 +54,7 @@ async def test_a_user_of_the_directory_logs_in_over_tls(world: World, server: sl
     assert world.authentication.ticket_user(str(answer["ticket"])) == "anna@corp"
     for user, password in (
         ("anna@corp", "wrong"),
-        ("anna@corp", ""),  # a directory accepts a login without a password as nobody
+        ("anna@corp", ""),  # a directory treats an empty password as an anonymous login
         ("ben@corp", "bens secret"),  # in the directory, but no user here
         ("an*@corp", "annas secret"),
         ("nobody@corp", "x"),

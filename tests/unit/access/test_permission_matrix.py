@@ -32,7 +32,7 @@ CALLER = "caller@pve"
 OTHER = "other@pve"
 GROUP = "staff"
 VALUES = {"node": "n1", "vmid": "100", "newid": "200", "userid": OTHER, "path": "/vms/100", "groups": GROUP}
-"""Values for what expressions name; everything else is called by its own name."""
+"""Values for the parameters in expressions. Any other parameter gets its own name as value."""
 
 METHODS = {(m.verb, m.path): m for m in packages.methods()}
 BOTH = sorted(SCHEMA.keys() & METHODS.keys())
@@ -50,7 +50,7 @@ def fill(template: str) -> str:
 
 
 def met(check: Any, rights: frozenset[Right]) -> bool:
-    """Whether an expression of the schema lets somebody with just these rights in."""
+    """Returns whether an expression of the schema admits a caller with exactly these rights."""
     kind, *rest = check
     if kind == "and":
         return all(met(part, rights) for part in rest)
@@ -74,7 +74,7 @@ def met(check: Any, rights: frozenset[Right]) -> bool:
 
 
 def named(check: Any) -> set[Right]:
-    """Every single right an expression names, with values filled in."""
+    """Returns every right that an expression names, with values filled in."""
     kind, *rest = check
     if kind in ("and", "or"):
         return set().union(*(named(part) for part in rest))
@@ -90,7 +90,7 @@ def named(check: Any) -> set[Right]:
 
 
 def config(rights: frozenset[Right], role: str = "") -> UserConfig:
-    """user.cfg that gives the caller just these rights, each on its own path only."""
+    """Returns a user.cfg that gives the caller exactly these rights, without propagation."""
     by_path: dict[str, set[str]] = {}
     for right in rights:
         by_path.setdefault(right.path, set()).add(right.name)
@@ -107,7 +107,7 @@ def config(rights: frozenset[Right], role: str = "") -> UserConfig:
 
 
 def let_in(method: Method, who: UserConfig, identity: Identity = Identity(CALLER)) -> bool:  # noqa: B008
-    """Whether our frame lets the caller through to the method."""
+    """Returns whether our permission check admits the caller to the method."""
     store = MemoryStore()
     asyncio.run(store.write("user.cfg", who.render()))
     caller = Caller(store, Services(), AccessAuthority(store))
@@ -123,7 +123,7 @@ def let_in(method: Method, who: UserConfig, identity: Identity = Identity(CALLER
 
 
 def cases(check: Any) -> list[frozenset[Right]]:
-    """No right, each single one the expression names, each pair, and all of them."""
+    """Returns the sets of rights to try: none, each single one, each pair, and all."""
     single = sorted(named(check), key=lambda right: (right.path, right.name))
     pairs = itertools.combinations(single, 2) if len(single) <= 8 else ()
     return [frozenset(), *(frozenset({r}) for r in single), *map(frozenset, pairs), frozenset(single)]
@@ -137,7 +137,7 @@ def identifier(key: tuple[str, str]) -> str:
 def test_a_method_is_open_to_those_the_schema_lets_in(key: tuple[str, str]) -> None:
     permissions, _ = SCHEMA[key]
     method = METHODS[key]
-    if permissions is None:  # nobody but root in person, where the schema says nothing
+    if permissions is None:  # without an expression, only root itself may call it
         assert not let_in(method, config(frozenset(), "Administrator"))
         assert let_in(method, config(frozenset()), Identity("root@pam"))
         return
@@ -155,7 +155,7 @@ def test_a_method_is_open_to_those_the_schema_lets_in(key: tuple[str, str]) -> N
 def test_a_token_may_call_what_the_schema_lets_tokens_call(key: tuple[str, str]) -> None:
     permissions, tokens = SCHEMA[key]
     if permissions is None:
-        return  # root in person only
+        return  # only root itself, no token
     whole = config(frozenset(), "Administrator")
     assert let_in(METHODS[key], whole, Identity(CALLER, token="tok")) is bool(tokens)
 
@@ -171,7 +171,7 @@ def test_methods_the_schema_does_not_know_lie_under_kvorum() -> None:
 
 
 def test_own_methods_are_open_to_nodes_or_to_whom_they_name() -> None:
-    """Each method of ours, by who may call it with no right at all; a new one must be put here on purpose."""
+    """Lists Kvorum's own methods that need no privilege. A new one must be added here deliberately."""
     nobody = config(frozenset())
     open_to_all = {
         key
@@ -184,19 +184,19 @@ def test_own_methods_are_open_to_nodes_or_to_whom_they_name() -> None:
         (
             "GET",
             "/kvorum/cluster/removed",
-        ),  # who asks knows a certificate's fingerprint, and is told of it alone
-        ("GET", "/kvorum/cluster/clock"),  # the time, which each answer's Date tells too
-        ("POST", "/kvorum/cluster/join/admit"),  # these three by a join token
+        ),  # the caller knows a certificate's fingerprint, and learns only about that certificate
+        ("GET", "/kvorum/cluster/clock"),  # the time, which every Date header shows too
+        ("POST", "/kvorum/cluster/join/admit"),  # these three check a join token
         ("POST", "/kvorum/cluster/join/information"),
         ("POST", "/kvorum/cluster/join/withdraw"),
-        ("GET", "/kvorum/cluster/backups"),  # each guest by the right on it
-        ("GET", "/kvorum/nodes/{node}/replicas"),  # each replica by the right on its guest, like the next one
+        ("GET", "/kvorum/cluster/backups"),  # checks the right on each guest
+        ("GET", "/kvorum/nodes/{node}/replicas"),  # this and the next check the right on the guest
         ("POST", "/kvorum/nodes/{node}/replicas/{id}/take-over"),
-        ("POST", "/kvorum/nodes/{node}/replicas/{id}/boot-test"),  # by the right to replicate its guest
-        ("GET", "/kvorum/replication/{id}/points"),  # by the right on the job's guest, like the next one
+        ("POST", "/kvorum/nodes/{node}/replicas/{id}/boot-test"),  # checks the right to replicate
+        ("GET", "/kvorum/replication/{id}/points"),  # this and the next check the right on the guest
         ("POST", "/kvorum/nodes/{node}/replication/{id}/rollback"),
-        ("POST", "/kvorum/nodes/{node}/restore-test"),  # by the rights to read the backup and to restore it
-        ("GET", "/kvorum/nodes/{node}/qemu/{vmid}/spicesocket"),  # by a session's ticket, and its password
+        ("POST", "/kvorum/nodes/{node}/restore-test"),  # checks the rights to read and restore the backup
+        ("GET", "/kvorum/nodes/{node}/qemu/{vmid}/spicesocket"),  # checks ticket and password
     }
 
 

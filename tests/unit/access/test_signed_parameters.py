@@ -71,7 +71,7 @@ def test_a_change_counts_once(authentication: Authentication, clock: Clock) -> N
     authentication.check_parameters(sent, PAIRS, needed=True, once=True)
     with pytest.raises(AuthenticationError, match="sent twice"):
         authentication.check_parameters(sent, PAIRS, needed=True, once=True)
-    clock.now += NODE_WORD_COUNTS_S + 1  # its ticket is void by then
+    clock.now += NODE_WORD_COUNTS_S + 1  # its ticket has expired by then
     authentication.check_parameters(said(authentication), PAIRS, needed=True, once=True)
     assert len(authentication._said) == 1
 

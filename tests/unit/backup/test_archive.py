@@ -32,7 +32,7 @@ CONFIGS = {
 
 @functools.cache
 def disk(number: int, size: int) -> bytes:
-    """A disk with blocks of data, blocks of zeros and whole empty clusters."""
+    """Returns a disk with data blocks, zero blocks and empty clusters."""
     chance = random.Random(f"{number} {size}")
     blocks = (
         chance.randbytes(BLOCK_BYTES) if at // 16 % 3 and chance.random() < 0.6 else bytes(BLOCK_BYTES)
@@ -42,7 +42,7 @@ def disk(number: int, size: int) -> bytes:
 
 
 def parts(disks: list[bytes], left_out: frozenset[tuple[int, int]] = frozenset()) -> list[bytes]:
-    """An archive's header and extents, the clusters of all disks mixed."""
+    """Returns an archive's header and extents, with the clusters of all disks interleaved."""
     devices = tuple(Device(i, f"drive-scsi{i - 1}", len(data)) for i, data in enumerate(disks, 1))
     writer = ExtentWriter(UUID)
     result = [header.render(Header(UUID, 1_773_435_604, CONFIGS, devices))]
@@ -56,12 +56,12 @@ def parts(disks: list[bytes], left_out: frozenset[tuple[int, int]] = frozenset()
 
 
 def piped(data: bytes, *command: str) -> bytes:
-    """What a program makes of data."""
+    """Pipes data through a program and returns its output."""
     return subprocess.run(command, input=data, capture_output=True, check=True).stdout
 
 
 def restored(archive: ArchiveReader) -> list[bytes]:
-    """The disks that an archive holds."""
+    """Returns the disks in an archive."""
     disks = {device.number: bytearray(device.size_bytes) for device in archive.header.devices}
     for extent in archive.extents():
         for run in extent.runs:

@@ -52,7 +52,7 @@ class Restored:
         self.restores = Restores(node.manager, node.storages, node.unfinished, world.root / "scratch")
 
     def write(self, start: bytes = b"") -> None:
-        """Write the archive. ``start`` is what the first disk begins with."""
+        """Writes the archive. The first disk begins with ``start``."""
         first = start.ljust(MIB, b"\0") + b"\1" * (3 * MIB) + bytes(4 * MIB)
         second, third = b"\2" * (2 * MIB), bytes(MIB) + b"\3" * (3 * MIB) + bytes(4 * MIB)
         disks = {"drive-scsi0": first, "drive-scsi1": second, "drive-virtio2": third}
@@ -86,7 +86,7 @@ async def restored(tmp_path: Path) -> AsyncIterator[Restored]:
 
 
 def before_mirroring(monkeypatch: pytest.MonkeyPatch, act: Callable[[RunningGuest], Awaitable[None]]) -> None:
-    """Do something while the VM runs from the backup alone."""
+    """Runs an action while the VM still runs from the backup alone."""
     real = live.mirror_to
     done = False
 
@@ -101,7 +101,7 @@ def before_mirroring(monkeypatch: pytest.MonkeyPatch, act: Callable[[RunningGues
 
 
 async def io(guest: RunningGuest, disk: str, command: str) -> None:
-    """Have a running guest's QEMU access a disk, like the guest."""
+    """Accesses a disk through a running guest's QEMU, as the guest would."""
     command = f'qemu-io -d {disk} "{command}"'
     said = await guest.monitor.execute("human-monitor-command", {"command-line": command})
     assert not said.strip(), said

@@ -24,11 +24,11 @@ def find(schedule: str, saved: Saved, now: str, more: str = "") -> set[int]:
 @pytest.mark.parametrize(
     ("schedule", "good", "now", "late"),
     [
-        ("21:00", "02 21:04", "03 21:30", False),  # the run of today has just begun
+        ("21:00", "02 21:04", "03 21:30", False),  # today's run has just begun
         ("21:00", "02 21:04", "04 08:59", False),
-        ("21:00", "02 21:04", "04 09:01", True),  # it did not get to the guest
+        ("21:00", "02 21:04", "04 09:01", True),  # the run did not reach the guest
         ("21:00", "02 23:40", "04 09:01", True),
-        ("21:00", "02 20:50", "03 10:00", False),  # a backup by hand is no day old yet
+        ("21:00", "02 20:50", "03 10:00", False),  # the manual backup is less than a day old
         ("hourly", "02 21:00", "02 22:20", False),
         ("hourly", "02 21:00", "02 22:31", True),
         ("sat 02:00", "07 02:00", "14 13:00", False),

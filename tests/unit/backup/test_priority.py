@@ -30,7 +30,7 @@ LINUX = tuple(int(part) for part in re.findall(r"\d+", platform.release())[:2])
 
 
 def told(ionice: int) -> str:
-    """What a thread of a worker says about its priority."""
+    """Returns the priority that a worker's thread reports."""
     command = [sys.executable, "-c", _WORKER, str(ionice)]
     return subprocess.run(
         command, stdout=subprocess.PIPE, check=True, start_new_session=True, text=True

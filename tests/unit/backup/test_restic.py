@@ -25,7 +25,7 @@ pytestmark = [needs_qemu, needs_restic]
 
 
 class Vault(Saved):
-    """VM 100, and the repository 'vault'. ``disks`` has what the guest's disks must contain."""
+    """VM 100 and the repository 'vault'. ``disks`` has the expected content of the guest's disks."""
 
     async def setup(self):
         await super().setup()
@@ -50,7 +50,7 @@ class Vault(Saved):
         self.disks["scsi1"] = data
 
     async def save(self, **options):
-        """Returns the new backup, and what it must contain."""
+        """Makes a backup, and returns it with its expected content."""
         self.log.lines.clear()
         disks = dict(self.disks)
         try:
@@ -167,7 +167,7 @@ async def test_an_interrupted_backup_is_not_listed_and_the_next_one_has_its_chan
 
 
 async def test_damage_in_the_repository_fails_the_backup_before_anything_is_pruned(vault):
-    # One piece is in the repository beforehand, so that its files have nothing else.
+    # Store one piece beforehand, so that the repository's files contain nothing else.
     piece = os.urandom(2 * MIB).hex()
     vault.kind.repository.run("backup", "--stdin", given=piece)
     damaged = [pack for pack in vault.packs() if pack.stat().st_size > 64 << 10]

@@ -56,7 +56,7 @@ DISKS = {"drive-scsi0": b"\1" * 65536 + bytes(MIB - 65536), "drive-virtio1": byt
 
 
 class World(ImagesWorld):
-    """A node with a backup of VM 104; VM 100 is there if a test makes it."""
+    """A node with a backup of VM 104. VM 100 exists only if a test creates it."""
 
     async def setup(self, *, guest: bool = False) -> None:
         await self.configure({})
@@ -80,14 +80,14 @@ class World(ImagesWorld):
         await self.restores.make(prepared, who="root@pam", log=self.log)
 
     def read(self, key: str, pattern: int, at: str = "0", size: str = "64k") -> None:
-        """Check that a disk of VM 100 has this byte there."""
+        """Checks that a range of one of VM 100's disks is filled with this byte."""
         volume = self.config().disks[key].volume
         assert volume is not None
         kind = self.node.storages.of(volume)
         image_io(kind.path(volume), kind.format(volume), f"read -P {pattern} {at} {size}")
 
     def assert_sound(self) -> None:
-        """VM 100 is none, the old one, or the restored one; no image is nobody's, nothing is noted."""
+        """Checks that VM 100 is absent, old or restored, and that no orphaned image or intent is left."""
         named = set()
         for vmid in self.texts:
             config = self.config(vmid)

@@ -109,7 +109,7 @@ class Checked(Saved):
         return volume.verification
 
     def assert_clean(self) -> None:
-        """No VM, no volume and no record is left of a test."""
+        """Checks that the restore test has left no VM, volume or record."""
         assert self.node.manager.registry.vmids() == [100]
         assert [guest.vmid for guest in self.node.manager.all_running()] == []
         assert {path.name for path in (self.world.root / "local/images").glob("*")} <= {"100"}
@@ -126,7 +126,7 @@ async def checked(tmp_path: Path) -> AsyncIterator[Checked]:
 
 
 def reading_sector() -> bytes:
-    """A boot sector that reads its disk again and again, 32 KiB at a time, by the BIOS."""
+    """Returns a boot sector that reads its disk in a loop through the BIOS, 32 KiB at a time."""
     code = b"\x31\xc0\x8e\xd8\x8e\xd0\xbc\x00\x7c"  # ds = ss = 0, sp = 7c00
     code += b"\xb2\x80\xbe\x40\x7c\xb8\x00\x42\xcd\x13\xeb\xf4"  # the first disk, the request at 7c40
     request = struct.pack("<BBHHHQ", 16, 0, 64, 0, 0x1000, 0)

@@ -22,7 +22,7 @@ from kvorum.guests.errors import QmpLost
 
 
 def backup(loss, busy=1.0, work_s=100, scratch=0):
-    """Returns what the guest loses in all, and how many times longer the backup takes."""
+    """Simulates a backup. Returns the guest's total loss, and the backup's slowdown factor."""
     dice, throttle = random.Random(1), Throttle()
 
     def writes(seconds, rate):

@@ -114,7 +114,7 @@ async def test_a_running_guest_is_saved_as_it_was_and_runs_on(
         assert not said.strip(), said
         return await real(*arguments)
 
-    monkeypatch.setattr(manager, "shutdown", switched_off)  # there is no system in it that could
+    monkeypatch.setattr(manager, "shutdown", switched_off)  # the guest has no OS that could shut down
     monkeypatch.setattr(client, "pack", pack_while_it_writes)
     await saved.back_up(mode=mode)
     assert await manager.need_running(100).refresh() == "running"

@@ -21,7 +21,7 @@ from kvorum.backup.worker.jobs import Serve
 
 
 def _disk(seed: int, size: int) -> bytes:
-    """Data, blocks of zeros, and long empty parts."""
+    """Returns a disk with data, zero blocks and long empty ranges."""
     chance = random.Random(seed)
     blocks = []
     while len(blocks) * BLOCK_BYTES < size:
@@ -39,7 +39,7 @@ DISKS = {
 
 
 def without_table(path: Path) -> None:
-    """Make the file one of a version that wrote no seek table."""
+    """Removes the seek table, as in a file from a version that wrote none."""
     with path.open("r+b") as file:
         starts = seek_table.read(file)
         assert starts is not None

@@ -18,7 +18,7 @@ DEADLINE_S = 20.0
 
 
 class Terminal:
-    """``pvecm ARGUMENTS`` with a terminal of its own, as a person sees it."""
+    """Runs ``pvecm ARGUMENTS`` on its own terminal."""
 
     def __init__(self, root: Path, *argv: str) -> None:
         self.seen = ""
@@ -29,7 +29,7 @@ class Terminal:
             os.execv(sys.executable, [sys.executable, "-c", code, *argv])
 
     def expect(self, text: str) -> None:
-        """Read until the text has been shown; what was shown before it is left behind."""
+        """Reads until the text appears, and discards the output up to its end."""
         end = time.monotonic() + DEADLINE_S
         while text not in self.seen:
             assert select.select([self._fd], [], [], max(0, end - time.monotonic()))[0], self.seen
@@ -42,7 +42,7 @@ class Terminal:
         os.write(self._fd, line.encode() + b"\n")
 
     def end(self) -> int:
-        """Read all that follows; returns the exit status."""
+        """Reads the remaining output and returns the exit status."""
         while select.select([self._fd], [], [], DEADLINE_S)[0] and (more := self._read()):
             self.seen += more
         os.close(self._fd)
@@ -51,7 +51,7 @@ class Terminal:
     def _read(self) -> str:
         try:
             return os.read(self._fd, 65536).decode().replace("\r\n", "\n")
-        except OSError:  # the other end is closed: Linux says EIO
+        except OSError:  # Linux returns EIO when the other end is closed
             return ""
 
 

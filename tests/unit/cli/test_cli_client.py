@@ -12,7 +12,7 @@ from kvorum.cli.failures import CallRefused, DaemonSilent
 
 
 def raw_answer(path: Path, answer: bytes, verb: str = "GET", asked: list[bytes] | None = None) -> object:
-    """What the client makes of these bytes; what it sent comes into ``asked``."""
+    """Returns the client's result for this raw answer, and appends its request to ``asked``."""
     with socket.socket(socket.AF_UNIX) as listening:
         listening.bind(str(path))
         listening.listen()

@@ -18,11 +18,11 @@ from aiohttp import WSCloseCode, web
 from kvorum.cli.main import main
 
 BIG = bytes(range(256)) * 1200 + b"that is all"
-"""More than fits a frame with a short head."""
+"""Too large for a websocket frame with a short header."""
 
 
 class Daemon:
-    """Offers consoles and talks over them: says all back, ``end`` closes with a sentence."""
+    """Serves consoles that echo their input. The input ``end`` closes one with a reason."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -99,7 +99,7 @@ CODE = "import sys; from kvorum.cli.main import main; sys.exit(main('qm', sys.ar
 
 @contextmanager
 def qm(*words: str, **streams: int) -> Iterator[subprocess.Popen[bytes]]:
-    """The command in a process of its own, with pipes unless other streams are given."""
+    """Runs the command in its own process, with pipes unless other streams are given."""
     pipes: dict[str, int] = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE) | streams
     with subprocess.Popen([sys.executable, "-c", CODE, *words], bufsize=0, **pipes) as process:
         try:
@@ -130,7 +130,7 @@ def test_a_terminal_is_had_until_its_escape_is_typed(daemon: Daemon) -> None:
     with qm("terminal", "100", stdin=slave, stdout=slave, stderr=slave) as process:
         os.close(slave)
         assert b"Ctrl+O" in until(master, b"login: ")
-        os.write(master, b"ro\x03ot\r")  # Ctrl-C is the guest's, not ours
+        os.write(master, b"ro\x03ot\r")  # Ctrl-C must reach the guest
         assert b"ro\x03ot\r" in until(master, b"ot\r")
         os.write(master, b"big")
         assert until(master, b"that is all").endswith(BIG)

@@ -30,7 +30,7 @@ def chunk(data: bytes) -> bytes:
 
 @pytest.fixture
 def daemon(tmp_path: Path) -> Iterator[Callable[..., tuple[Path, list[bytes]]]]:
-    """A daemon that gives each connection the next of these answers, and what it was asked."""
+    """Yields a function that starts a daemon with one answer per connection, and records the requests."""
     path = tmp_path / "pvedaemon.sock"
     server = socket.socket(socket.AF_UNIX)
     server.bind(str(path))

@@ -24,7 +24,7 @@ N1 = Member(name="n1", nodeid=1, address="10.0.0.1", online=True)
 
 
 class Corosync(LocalCorosync):
-    """One that runs a version of the context's configuration, and tells when it shall reload."""
+    """A Corosync that runs one version of the context's configuration, and calls back on a reload."""
 
     def __init__(self, ctx: Context, version: int, on_reload: Callable[[], object]) -> None:
         self._runs = Running.of(configuration(ctx).with_version(version))
@@ -62,7 +62,7 @@ async def test_a_node_is_added_and_gets_what_it_needs(ctx: Context) -> None:
 async def test_an_addition_of_unknown_fate_is_looked_for_before_it_is_tried_again(
     ctx: Context, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It changes the quorum that its own answer waits for."""
+    """Adding a node changes the quorum that its own acknowledgement needs."""
     transact, fates = MemoryStore.transact, ["lost", "done"]
 
     async def unknown(store: MemoryStore, *args: object, **kwargs: object) -> int:
@@ -80,7 +80,7 @@ async def test_an_addition_of_unknown_fate_is_looked_for_before_it_is_tried_agai
 
 async def test_two_nodes_at_once_get_different_ids(ctx: Context) -> None:
     async def finishes_each() -> None:
-        """Each node makes its certificate a moment after it was taken in."""
+        """Writes each node's certificate a moment after the node was added."""
         async for change in ctx.store.watch("corosync.conf"):
             assert change.file is not None
             newest = Configuration.read(change.file.text).nodes[-1].name
@@ -183,7 +183,7 @@ async def test_a_newer_configuration_is_written_to_the_node(ctx: Context) -> Non
 async def test_corosync_reloads_only_when_the_change_is_acknowledged(
     ctx: Context, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It may take away the quorum that the answer still needs: the joining node was told to look again."""
+    """An early reload may remove the quorum that the answer needs. The joining node would have to retry."""
     store, reloaded, loop = ctx.store, asyncio.Event(), asyncio.get_running_loop()
     looked, asked, on_every_disk = asyncio.Event(), asyncio.Event(), asyncio.Event()
 

@@ -40,7 +40,7 @@ NEW = OLD.with_votes("n1", 1).bumped()
 
 
 class Corosync(LocalCorosync):
-    """This node's: what it runs, and what it says. As the real one it moves no address in place."""
+    """A fake of this node's Corosync. Like the real one, it can't change an address in place."""
 
     def __init__(self, host: Host) -> None:
         self.host, self.runs, self.reloads = host, Running.of(OLD), 0
@@ -54,7 +54,7 @@ class Corosync(LocalCorosync):
         return None if self.off else self.runs
 
     def start(self) -> None:
-        """With what is on disk."""
+        """Starts with the configuration on disk."""
         self.runs, self.off = self._on_disk(), False
 
     def reload(self) -> None:
@@ -150,7 +150,7 @@ async def test_what_does_not_come_back_quorate_is_taken_back_and_brought_to_the_
     await follower.try_on()
     assert corosync.runs.version == 6
 
-    # the daemon dies and starts anew: the trial goes on, and its time begins again
+    # The daemon restarts: the trial continues, and its timer starts again.
     follower = CorosyncConfiguration.of(cluster, None, notes.append)
     begun = config_sync.time.monotonic()
     monkeypatch.setattr(config_sync.time, "monotonic", lambda: begun + COME_BACK_S + 1)
@@ -186,7 +186,7 @@ async def test_a_busy_corosync_is_asked_again_and_has_refused_nothing(
     store: MemoryStore, cluster: Cluster, corosync: Corosync, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     reload = corosync.reload
-    monkeypatch.setattr(Corosync, "reload", LocalCorosync.reload)  # the real one, of a corosync busy twice
+    monkeypatch.setattr(Corosync, "reload", LocalCorosync.reload)  # the real reload; Corosync is busy twice
     busy = iter((True, True, False))
 
     class Busy:
@@ -266,7 +266,7 @@ async def test_a_node_that_was_off_takes_a_peers_newer_version(
 async def test_corosync_that_was_thrown_out_is_started_when_the_store_brought_the_version(
     store: MemoryStore, cluster: Cluster, corosync: Corosync, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It met the others with version 5, and the new one came through the store before a peer was asked."""
+    """Corosync met the others with version 5. The store got the new version before any peer was asked."""
     started: list[int] = []
 
     async def restart() -> None:
@@ -286,7 +286,7 @@ async def test_corosync_that_was_thrown_out_is_started_when_the_store_brought_th
 async def test_corosync_stays_off_while_this_node_leaves(
     store: MemoryStore, cluster: Cluster, corosync: Corosync, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its last version may still be on trial: to start corosync again would leave a cluster of one behind."""
+    """Its last version may still be on trial. Restarting Corosync would leave a cluster of one behind."""
     started: list[int] = []
 
     async def restart() -> None:
@@ -383,11 +383,11 @@ ANEW = Configuration.read(OLD.text.replace("10.0.0.1\n", "10.0.0.11\n")).with_ve
 
 @pytest.fixture
 def stopped(cluster: Cluster, corosync: Corosync, monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """What was done to corosync's unit."""
+    """Records the actions on Corosync's unit."""
     done: list[str] = []
 
     async def pause(self: Host) -> None:
-        """It starts at boot as ever, also after a power cut in between."""
+        """Stops Corosync but leaves it enabled, so it also starts after a power cut."""
         done.append("pause")
         corosync.off = True
 
@@ -441,7 +441,7 @@ async def test_a_corosync_that_meets_nobody_is_started_with_the_version_that_the
     stopped: list[str],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """The others expect this node at another address, and it never heard of that."""
+    """The others expect this node at another address, and the node has missed that change."""
     follower = CorosyncConfiguration.of(cluster, Others({"n2": ANEW.text}))
     store.set_membership(Membership("home", (N1,), quorate=False, version=2, reason="no quorum"))
     corosync.quorate = False
@@ -458,13 +458,13 @@ async def test_a_corosync_that_meets_nobody_is_started_with_the_version_that_the
     assert stopped == ["restart"] and local(cluster).text == ANEW.text
 
 
-# Put in force by hand
+# Configurations activated by hand
 
 MOVED = Configuration.read(OLD.text.replace("10.0.0.", "10.9.0.")).bumped()
 
 
 def by_hand(cluster: Cluster, corosync: Corosync, text: str) -> None:
-    """The file is edited and corosync restarted, here and (as it tells) on n2."""
+    """Simulates editing the file and restarting Corosync, on this node and on n2."""
     cluster.host.write_configuration(text)
     corosync.start()
     assert isinstance(cluster.store, MemoryStore)
@@ -508,7 +508,7 @@ async def test_an_edit_without_a_grown_version_is_taken_in_under_the_next_one(
 async def test_given_back_is_what_corosync_runs_not_what_lay_on_disk(
     store: MemoryStore, cluster: Cluster, corosync: Corosync, steps: int
 ) -> None:
-    """A command changed the old addresses before the new ones were taken in."""
+    """A command changed the old configuration before the store had adopted the new addresses."""
     by_hand(cluster, corosync, MOVED.text)
     cluster.host.write_configuration(OLD.with_version(99).text)
     late = OLD.with_votes("n1", 1).with_version(OLD.config_version + steps)
@@ -541,7 +541,7 @@ async def test_a_node_that_left_meanwhile_is_not_brought_back(
 async def test_versions_without_an_admins_change_come_to_an_end(
     store: MemoryStore, cluster: Cluster, corosync: Corosync
 ) -> None:
-    """Whatever corosync and the store disagree about: here it runs the former nodes after every reload."""
+    """Corosync and the store never agree here: Corosync keeps the former nodes after every reload."""
     corosync.refuses = True
     follower = CorosyncConfiguration.of(cluster, None)
     text = NEW
@@ -580,7 +580,7 @@ async def test_a_refusal_is_over_with_the_next_version(
 async def test_a_node_that_runs_another_version_of_the_same_number_takes_up_the_others(
     store: MemoryStore, cluster: Cluster, corosync: Corosync
 ) -> None:
-    """Edited on this node alone; then the cluster changed the file too."""
+    """The file was edited on this node only, and then the cluster changed it too."""
     by_hand(cluster, corosync, OLD.with_votes("n1", 4).bumped().text)
     await store.write("corosync.conf", NEW.text)
     store._published[RUNS_KEY] = {"n2": (Running.of(NEW).mark().encode(), 1e12)}

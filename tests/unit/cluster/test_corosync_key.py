@@ -19,7 +19,7 @@ from kvorum.store.memory import MemoryStore
 
 
 class Nodes(Peers):
-    """Three nodes with files of their own, and what their corosync reads at each reload."""
+    """Three nodes with their own files. Records the key that each Corosync reads at a reload."""
 
     def __init__(self, store: MemoryStore, folder: Path) -> None:
         self.store = store
@@ -28,7 +28,7 @@ class Nodes(Peers):
             host.authkey.parent.mkdir(parents=True)
             host.write_authkey(b"old")
         self.away: dict[str, str] = {}
-        """The step that a node does not take."""
+        """The step at which a node fails, by node."""
         self.keys = [b"old"]
 
     async def call(

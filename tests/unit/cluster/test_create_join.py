@@ -26,7 +26,7 @@ class DaemonEnds(BaseException):
 
 
 class FakeHost(Host):
-    """Files are real; units are played, and a store that starts goes by what /etc/corosync says."""
+    """A host with real files and simulated units. Its store starts by the files in /etc/corosync."""
 
     def __init__(self, store: MemoryStore, paths: Paths) -> None:
         super().__init__(store, paths)
@@ -70,7 +70,7 @@ class FakePeer:
         self.listed = False
         self.refuses = False
         self.silent = self.hears_not = False
-        """It does not answer, though it may have listed us; it does not hear that we are not coming."""
+        """``silent``: the peer may list the node but does not answer. ``hears_not``: withdrawals fail."""
 
     async def admit(self) -> dict[str, str]:
         if self.silent:

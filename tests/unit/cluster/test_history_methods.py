@@ -17,7 +17,7 @@ PATH = "storage.cfg"
 
 @pytest.fixture
 async def store() -> MemoryStore:
-    """Revision 1: not there, 2: one, 3: two; then it was removed and written anew, 4: three, 5: not there."""
+    """Returns a store with five revisions of a file: absent, "one", "two", "three", and absent again."""
     it = MemoryStore("n1")
     for text in ("one\n", "two\n", "three\n"):
         await it.write(PATH, text, who=f"who wrote {text.strip()}")

@@ -38,7 +38,7 @@ class Cluster:
 
 @pytest.fixture(autouse=True)
 def silent(monkeypatch: pytest.MonkeyPatch) -> dict[str, list[int]]:
-    """The links on which a node does not answer."""
+    """Lets a test set the links on which each node does not answer."""
     found: dict[str, list[int]] = {}
 
     async def silent_links(own: object, nodes: object) -> dict[str, list[int]]:

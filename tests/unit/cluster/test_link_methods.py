@@ -36,7 +36,7 @@ class Log:
 
 
 class Nodes(Peers):
-    """All nodes, which are connected over whatever corosync.conf says."""
+    """Fakes all nodes, which are connected over the links in corosync.conf."""
 
     def __init__(self, store: MemoryStore) -> None:
         self.store = store

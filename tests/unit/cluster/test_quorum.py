@@ -34,7 +34,7 @@ def shapes(draw: st.DrawFn) -> Shape:
 
 
 def majority(shape: Shape, voters: frozenset[str]) -> bool:
-    """The oracle: votequorum(5) and corosync-qdevice(8) read once more, without any cleverness."""
+    """The oracle: a naive second implementation of votequorum(5) and corosync-qdevice(8)."""
     there = [node for node in shape.nodes if node.name in voters]
     if not there:
         return False
@@ -63,7 +63,7 @@ def minimal(found: Iterator[frozenset[str]]) -> set[frozenset[str]]:
 
 
 def spelled(sets: Sets) -> set[frozenset[str]]:
-    """The sets that choices stand for, one by one."""
+    """Expands choices into the sets that they stand for."""
     spelt: set[frozenset[str]] = set()
     for together in sets:
         ways: list[frozenset[str]] = [frozenset()]
@@ -76,7 +76,7 @@ def spelled(sets: Sets) -> set[frozenset[str]]:
 
 
 def sides(shape: Shape) -> tuple[frozenset[str], frozenset[str]]:
-    """Who is here, and who is not, the QDevice among them."""
+    """Returns the present and the absent voters, including the QDevice."""
     here = set(shape.here) | ({DEVICE} if shape.device_here else set())
     every = {node.name for node in shape.nodes} | ({DEVICE} if shape.device else set())
     return frozenset(here), frozenset(every - here)

@@ -15,7 +15,7 @@ NODES = {"n1": {0: "10.0.0.1", 1: "10.1.0.1"}, "n2": {0: "10.0.0.2", 1: "10.1.0.
     [
         ({}, []),
         ({"n1": [1]}, ["link 1: node 'n1' does not answer at 10.1.0.1 from 10.1.0.3"]),
-        ({"n2": [0, 1]}, []),  # it is off
+        ({"n2": [0, 1]}, []),  # the node is off
         (
             {"n1": [0, 1], "n2": [0, 1]},
             ["link 0: node 'n1'", "link 1: node 'n1'", "link 0: node 'n2'", "link"],
@@ -33,6 +33,6 @@ async def test_who_listens_or_refuses_is_there_and_who_is_silent_is_not() -> Non
     async with server:
         port = server.sockets[0].getsockname()[1]
         nodes = {"listens": {0: "127.0.0.1"}, "refuses": {0: "127.0.0.2"}, "no way": {0: "203.0.113.1"}}
-        # a loopback address can't be the source of a way out, so the last one is never asked
+        # A loopback source address can't reach an outside address, so no packet goes to the last node.
         found = await silent_links({0: "127.0.0.1"}, nodes, port, probe_s=1.0)
     assert found == {"listens": [], "refuses": [], "no way": [0]}

@@ -32,13 +32,13 @@ class DaemonEnds(BaseException):
 
 
 class World:
-    """Things that steps make and unmake; ``fail`` names what goes wrong."""
+    """Records the things that steps create and undo. ``fail`` names the step that fails."""
 
     def __init__(self, fail: str = "", die: str = "") -> None:
         self.made: list[str] = []
         self.fail, self.die = fail, die
         self.hang = self.stuck = ""
-        """The step that does not end, and the one that can't be undone."""
+        """The step that hangs, and the step that can't be undone."""
         self.reached = asyncio.Event()
 
     async def do(self, name: str) -> None:
@@ -171,7 +171,7 @@ def test_decisions_are_pure() -> None:
 
 
 async def _reenter(world: World, journal: Journal) -> None:
-    """A new daemon finds the journal."""
+    """Resumes from the journal, as a new daemon does."""
     found = journal.load()
     assert found is not None
     kind, state, notes = found
@@ -185,7 +185,7 @@ async def _reenter(world: World, journal: Journal) -> None:
 
 
 def test_the_steps_have_the_names_that_journals_of_version_0_1_0_have() -> None:
-    """A later version finishes what one of that version began. New steps may stand between them."""
+    """A later version must finish the changes that 0.1.0 began. New steps may be inserted between these."""
     names = {
         CREATE: (
             "generate corosync authentication key",

@@ -18,7 +18,7 @@ TWO_AND_DEVICE = Shape(tuple(Voter(f"n{i}", 1, True) for i in (1, 2)), Device(1,
 TWO_TO_ONE = Shape((Voter("n1", 2, True), Voter("n2", 1, True)))
 
 ROWS = [
-    # shape, partitions that are left, which of them reach the QDevice, which may write
+    # layout, remaining partitions, those that reach the QDevice, whether each may write
     ("3 nodes, none lost", THREE, ("n1 n2 n3",), (), (True,)),
     ("3 nodes, n1 lost", THREE, ("n2 n3",), (), (True,)),
     ("3 nodes, n2 lost", THREE, ("n1 n3",), (), (True,)),
@@ -53,18 +53,18 @@ def test_who_may_write(
 
 
 def test_a_node_that_comes_up_alone_has_quorum_by_the_device_and_may_still_not_write() -> None:
-    """n1 went on alone and died; n2 starts, gets the QDevice's vote, and knows nothing of n1's changes."""
+    """n1 continued alone and died. n2 starts and gets the QDevice's vote, but lacks n1's changes."""
     (quorate,) = goes_on(TWO_AND_DEVICE, [{"n2"}], [0])
     assert quorate and not _store_says(TWO_AND_DEVICE, frozenset({"n2"}), device=True, direct=False)
 
 
 def _alone(shape: Shape, nodes: frozenset[str]) -> bool:
-    """Whether these nodes have a majority by themselves."""
+    """Returns whether these nodes have a majority without the QDevice."""
     return 2 * sum(node.votes for node in shape.nodes if node.name in nodes) > shape.total
 
 
 def _store_says(shape: Shape, nodes: frozenset[str], *, device: bool, direct: bool = True) -> bool:
-    """What the store's rule decides for these nodes, all of whom were in the newest view."""
+    """Returns whether the store's rule lets these nodes write. All of them were in the newest view."""
     ids = {node.name: number for number, node in enumerate(shape.nodes, 1)}
     newest = StoreView(7, {number: name for name, number in ids.items()}, 0.0, "h")
     qdevice = shape.device.votes if shape.device and device else 0

@@ -25,7 +25,7 @@ def configuration(ctx: Context) -> Configuration:
 
 @pytest.fixture
 def stranger(ctx: Context) -> Context:
-    """As the daemon sees who comes without a login."""
+    """Returns the context of a caller without a login."""
     ctx.services.add(Throttle, Throttle(first_delay_s=0.001))
     return Context(ctx.store, ctx.services, Identity("nobody@none", address="10.0.0.2"), ctx.authority)
 
@@ -62,7 +62,7 @@ async def test_a_node_that_came_by_password_goes_off_by_the_secret_it_made(
     ctx: Context, stranger: Context
 ) -> None:
     first, second = "01" * 16, "02" * 16
-    for made in (first, second):  # the second try; what the first may still say is worth nothing then
+    for made in (first, second):  # the second attempt invalidates the first one's withdrawal
         asked = AddNode(node="n2", new_node_ip="10.0.0.2", apiversion=1, withdrawal=made)
         assert (await add_node(ctx, asked))["withdrawal"] == made
     with pytest.raises(AuthenticationError, match="did not use this join token"):

@@ -41,7 +41,7 @@ STRAY = "100/vm-100-disk-5.raw"
 
 
 class PowerCut(BaseException):
-    """The daemon ends here."""
+    """The daemon dies here."""
 
 
 class Node:
@@ -85,7 +85,7 @@ def is_as_before(node: Node) -> bool:
 
 
 def is_moved(node: Node) -> bool:
-    """VM 100 is VM 103, with all its disks, and VM 101 stayed."""
+    """Checks that VM 100 has become VM 103 with all its disks, and that VM 101 is unchanged."""
     moved = {name.replace("100", "103"): f"bytes of {name}" for name in (*DISKS, STRAY)}
     assert node.files() == moved
     text = GUEST.replace("local:100/vm-100-", "local:103/vm-103-")
@@ -165,7 +165,7 @@ async def test_broken_off_at_any_moment_both_ways_are_open(tmp_path: Path, back:
 
 
 async def _cut(node: Node, what: Renumbering, moment: int) -> bool:
-    """Carry it out up to a moment; whether there was such a moment."""
+    """Runs the change and cuts the power at step ``moment``. Returns whether it reached that step."""
     left = moment
 
     class Cut(Storages):
@@ -214,7 +214,7 @@ async def test_a_join_that_fails_gives_the_guests_their_ids_back(
 
 
 class Peer:
-    """Takes nobody in."""
+    """A peer that admits no node."""
 
     def __init__(self, node: Node, ends: bool) -> None:
         self.node, self.ends, self.saw_moved = node, ends, False

@@ -45,7 +45,7 @@ async def test_it_is_said_until_it_is_heard(tmp_path: Path) -> None:
     ("age_s", "answered", "error", "left", "said"),
     [
         (0, True, AuthenticationError("no"), False, "knows no join"),
-        (0, False, AuthenticationError("no"), True, ""),  # its request may still wait there
+        (0, False, AuthenticationError("no"), True, ""),  # the join request may still be queued
         (LATE_S + 1, False, AuthenticationError("no"), False, "knows no join"),
         (KEPT_S + 1, True, Unreachable("dead"), False, "run 'pvecm delnode n2'"),
     ],

@@ -13,7 +13,7 @@ from kvorum.core import durable
 
 @pytest.fixture
 def synced(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, list[str]]]:
-    """Each sync: what was synced, and the names that its directory had then."""
+    """Records each sync: the synced file, and the names in its directory at that time."""
     found: list[tuple[str, list[str]]] = []
     real: Callable[[int], None] = os.fsync
 

@@ -22,7 +22,7 @@ class Copy(msgspec.Struct, frozen=True):
 
 
 def log_in(tmp_path: Path) -> IntentLog[Copy]:
-    """What a daemon that starts now has."""
+    """Returns the intent log as a newly started daemon sees it."""
     return IntentLog(tmp_path / "copies", Copy)
 
 

@@ -17,13 +17,13 @@ from kvorum.core.recovery import Recovery
 
 @dataclass(frozen=True)
 class Membership:
-    """All that the loop wants to know of one."""
+    """The part of a membership that the loop needs."""
 
     quorate: bool
 
 
 class Kind:
-    """Operations of one kind; ``fails`` is what their finisher raises in turn."""
+    """Operations of one kind. Their finisher raises the errors in ``fails``, one per call."""
 
     def __init__(self, *fails: Exception | None) -> None:
         self.left = asyncio.Event()

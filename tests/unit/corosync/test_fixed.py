@@ -15,7 +15,7 @@ OLD = (
 
 
 def edited(*changes: tuple[str, str]) -> str:
-    """The next version as an editor leaves it."""
+    """Returns the next version's text with these replacements."""
     text = OLD.bumped().text
     for old, new in changes:
         assert old in text

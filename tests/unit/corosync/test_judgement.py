@@ -35,7 +35,7 @@ def revoted(old: Configuration, votes: tuple[int, ...]) -> Configuration:
 
 
 def forks(old: Configuration, new: Configuration) -> bool:
-    """The oracle: two sides without a common voter, one with the old majority and one with the new."""
+    """The oracle: returns whether two disjoint sides can have the old and the new majority."""
     voters = [*(node.name for node in old.nodes), *(["device"] if old.device else [])]
 
     def count(configuration: Configuration, side: frozenset[str]) -> int:

@@ -22,17 +22,17 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def login(served: Served) -> Iterator[dict[str, object]]:
-    """How to log in. The node's log must have no error at the end."""
+    """Yields the login settings, and checks at the end that the node has logged no error."""
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", urllib3.exceptions.InsecureRequestWarning)
         yield {"user": "root@pam", "password": served.password, "verify_ssl": False, "timeout": 30}
     said = served.log.read_text().splitlines()
-    # The store's own errors tell of a machine under load, not of what was asked.
+    # The store's own errors come from load on the machine, not from the requests.
     assert not [line for line in said if "ERROR: " in line and "kvorum.store" not in line]
 
 
 def ids(text: str, metric: str) -> set[str]:
-    """The objects that a metric was told of."""
+    """Returns the ids of the objects that have this metric."""
     return set(re.findall(rf'^{metric}{{.*?\bid="([^"]+)"', text, re.MULTILINE))
 
 
@@ -43,7 +43,7 @@ def test_every_collector_finds_what_it_looks_for(served: Served, login: dict[str
     client.nodes(name).qemu.post(vmid=100, name="web", memory=32, onboot=1)
     node, machine, storage = f"node/{name}", "qemu/100", f"storage/{name}/local"
     text, deadline = "", time.monotonic() + 40
-    while not (  # what a node tells of itself comes with its first records
+    while not (  # the figures appear only after the node has published its first records
         {node, machine} <= ids(text, "pve_cpu_usage_ratio") and storage in ids(text, "pve_disk_size_bytes")
     ):
         assert time.monotonic() < deadline, text

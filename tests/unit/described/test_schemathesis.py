@@ -26,9 +26,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(DEADLINE_S + 60)]
 
 ACTS_ON_THE_HOST = re.compile(r"/cluster/config|/kvorum/|/access/(ticket|password|tfa)|/qemu")
 CHANGES_THE_NODE = re.compile(r"/nodes/\{node\}/(?!storage|tasks)|/access/(domains|openid)")
-"""Also changes that reach other hosts: a realm's server can be any."""
+"""Includes changes that reach other hosts, because a realm's server can be any host."""
 REACHES_OTHERS = re.compile(r"/notifications/(endpoints|targets)/|/scan/|url")
-"""What connects to a server that the request names."""
+"""Methods that connect to a server that the request names."""
 
 
 NODES = {"node", "nodes", "source", "target_node"}
@@ -36,7 +36,10 @@ NODES = {"node", "nodes", "source", "target_node"}
 
 
 def harmless(document: dict[str, Any], node: str, directory: Path) -> dict[str, Any]:
-    """The description without what acts on the host; nodes are the real one, paths lie in ``directory``."""
+    """Returns the description without the methods that act on the host.
+
+    Node parameters are set to the real node, and paths are inside ``directory``.
+    """
     paths: dict[str, Any] = {}
     for path, item in document["paths"].items():
         for verb, operation in item.items():

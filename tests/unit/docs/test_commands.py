@@ -38,7 +38,7 @@ def test_a_wrong_command_is_found(text: str, wrong: str) -> None:
 
 
 def refusal(shown: Shown) -> str:
-    """What is wrong with a command line; empty for one that is taken, or isn't the product's."""
+    """Returns the error in a command line, or an empty text if it is valid or not a Kvorum command."""
     try:
         for words in simple_commands(shown.text):
             if words:
@@ -54,7 +54,7 @@ def refusal(shown: Shown) -> str:
 
 
 def _try(program: str, words: list[str]) -> None:
-    """Read a command as the program does, without carrying it out."""
+    """Parses a command as the program does, without running it."""
     if program == "pvesh" and words:
         if words[0] in pvesh.VERBS and len(words) > 1:
             found = pvesh.resolve(TABLE, pvesh.VERBS[words[0]], words[1])

@@ -30,12 +30,12 @@ def test_a_pages_links_lead_somewhere(page: Path) -> None:
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_the_source_files_that_a_page_names_exist(page: Path) -> None:
-    """A page about one package leaves the beginning of the path out."""
+    """A page about one package omits the beginning of the path."""
     named = re.findall(r"`([\w./-]+/[\w.-]+\.(?:py|tsx?))`", page.read_text())
     assert [name for name in named if not any(f"/{file}".endswith(f"/{name}") for file in SOURCES)] == []
 
 
 def anchors(page: Path) -> set[str]:
-    """The names that a page's headings have as links' targets."""
+    """Returns the anchors of a page's headings."""
     headings = re.findall(r"^#+ (.*)$", page.read_text(), re.M)
     return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}

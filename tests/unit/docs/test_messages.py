@@ -12,12 +12,12 @@ MESSAGES = [span for heading in HEADINGS for span in re.findall(r"`([^`]+)`", he
 
 
 _JOINED = re.compile(r"""["']\s*\n\s*f?["']""")
-"""Where a text goes on in the next line."""
+"""Matches the gap in a string literal that continues on the next line."""
 
 
 @pytest.fixture(scope="module")
 def printed() -> str:
-    """The source with each of its texts on one line, and ``…`` for each value in them."""
+    """Returns the source with each string on one line, and ``…`` for each interpolated value."""
     source = "\n".join(file.read_text() for file in (ROOT / "src/kvorum").rglob("*.py"))
     return re.sub(r"\{[^{}\n]*\}", "…", _JOINED.sub("", source))
 

@@ -39,7 +39,7 @@ Talk = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 @asynccontextmanager
 async def listening(path: Path, talk: Talk) -> AsyncIterator[AgentChannel]:
-    """Whoever ``talk`` is, at a socket."""
+    """Serves a socket with ``talk``, and yields a channel to it."""
     talking: set[asyncio.Task[Any]] = set()
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -68,7 +68,7 @@ async def listening(path: Path, talk: Talk) -> AsyncIterator[AgentChannel]:
 async def answering(
     path: Path, handle: Handler, before: bytes = b"", during: Callable[[], Awaitable[None]] | None = None
 ) -> AsyncIterator[AgentChannel]:
-    """An agent at a socket; ``before`` are left-overs, ``during`` is awaited before each answer."""
+    """Runs a fake agent that first sends the stale bytes ``before``, and awaits ``during`` per answer."""
 
     async def talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(before)

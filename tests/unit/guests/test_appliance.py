@@ -40,7 +40,7 @@ FACTS: Any = None
 
 
 class World:
-    """One node, whose storage ``local`` has an appliance; the same lies in ``/appliance``."""
+    """One node with an appliance on the storage ``local``, and a copy of it in ``/appliance``."""
 
     def __init__(self, root: Path) -> None:
         self.root = root

@@ -58,7 +58,7 @@ async def ctx(tmp_path: Path) -> AsyncIterator[Context]:
 
 
 def least(method: Method) -> dict[str, str]:
-    """Values for what a method can't be called without."""
+    """Returns values for a method's required parameters."""
     fields = {field.alias or name: field for name, field in method.parameters.model_fields.items()}
     needed = {name for name, field in fields.items() if field.is_required()}
     likely = {

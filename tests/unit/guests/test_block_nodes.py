@@ -11,7 +11,7 @@ from kvorum.guests.qemu import block_nodes
 
 
 class Qemu:
-    """Answers as QEMU 10 was seen to."""
+    """Gives the answers of QEMU 10."""
 
     async def execute(self, command: str) -> Any:
         assert command == "query-block"

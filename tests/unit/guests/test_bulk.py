@@ -23,7 +23,7 @@ ROOT = Identity("root@pam")
 
 
 class Rights:
-    """Root may all, others power VM 101 alone."""
+    """Root may do everything. Other users may only power VM 101 on and off."""
 
     def allowed(self, identity: Identity, path: str, privilege: str) -> bool:
         return identity == ROOT or (path, privilege) == ("/vms/101", "VM.PowerMgmt")
@@ -47,7 +47,7 @@ class Bulk:
     async def call(
         self, what: str, given: Mapping[str, str] | None = None, who: Identity = ROOT
     ) -> list[str]:
-        """Carry a whole call out and return the task's log."""
+        """Runs a call and its task, and returns the task's log."""
         match = ROUTER.match("POST", f"/nodes/n1/{what}")
         pairs = list((given or {}).items())
         self.caller.authorise(match, who, pairs)

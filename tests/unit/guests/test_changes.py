@@ -68,7 +68,7 @@ async def test_disks_and_cards_are_plugged_while_the_guest_runs(node: Node) -> N
 
 
 async def test_a_plugged_guest_is_the_one_a_new_command_line_makes(node: Node) -> None:
-    """Else it could not migrate: same devices, same addresses."""
+    """The devices and their addresses must be the same, or the guest could not migrate."""
     await node.manager.start(100)
     await change(node, {"scsi1": "local:0.01", "virtio3": "local:0.01", "net2": "e1000=BC:24:11:00:00:02"})
     plugged = await _addresses(node)
@@ -79,7 +79,7 @@ async def test_a_plugged_guest_is_the_one_a_new_command_line_makes(node: Node) -
 
 @pytest.fixture
 def refusing(monkeypatch: pytest.MonkeyPatch) -> Callable[[str, str], None]:
-    """Has QEMU refuse a command whose arguments name this, as it refuses a volume that another one holds."""
+    """Makes QEMU refuse a command whose arguments contain a name, as it does for a locked volume."""
     execute = Monitor.execute
 
     def refuse(wanted: str, name: str) -> None:
@@ -140,7 +140,7 @@ async def test_a_controller_that_the_guest_keeps_serves_the_next_disk(
 
 @pytest.fixture
 def stand_in(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """Tablets of QEMU's own where devices of the host would be; the descriptors are real."""
+    """Replaces the host's USB devices with emulated tablets. The descriptors are real."""
     (tmp_path / "stick").touch()
     monkeypatch.setattr(usb, "find", lambda key, options, sysfs, devices: tmp_path / "stick")
     monkeypatch.setattr(usb, "device", lambda key: f"usb-tablet,id={key},bus=xhci.0,port={int(key[3:]) + 1}")
@@ -192,7 +192,7 @@ async def test_a_usb_device_goes_or_is_another_and_the_last_goes_with_its_contro
 async def test_a_usb_device_that_qemu_does_not_take_is_pending_and_leaves_nothing(
     node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A plain file is no device: what QEMU itself says of it."""
+    """QEMU itself rejects the plain file, because it is not a device."""
     monkeypatch.setattr("kvorum.guests.qemu.hotplug.unplug", _at_once)
     await node.manager.start(100)
     with pytest.raises(ParameterError) as absent:
@@ -236,7 +236,7 @@ async def test_a_cd_is_changed_while_the_guest_runs(node: Node) -> None:
 async def test_a_guest_that_closes_its_tray_meanwhile_gets_the_cd_all_the_same(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A firmware that looks for what to boot from does so."""
+    """Firmware does this while it looks for a boot device."""
     images = node.storages.get("local").root / "template" / "iso"
     images.mkdir(parents=True)
     (images / "a.iso").write_bytes(bytes(2048))
@@ -257,7 +257,7 @@ async def test_a_guest_that_closes_its_tray_meanwhile_gets_the_cd_all_the_same(
 
 
 async def test_a_cable_is_unplugged_and_stays_so(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    """QEMU tells nobody the state of a link, so what it was asked is what can be seen."""
+    """QEMU can't report a link's state, so the test checks the commands that it receives."""
     asked: list[object] = []
     execute = Monitor.execute
 

@@ -35,7 +35,7 @@ DISKS = ("qcow2", "raw")
 
 
 class World(ImagesWorld):
-    """VM 100 with two disks, and what is cloned from it."""
+    """VM 100 with two disks, and its clones."""
 
     async def setup(self, *, template: bool) -> None:
         await self.configure({})
@@ -66,7 +66,7 @@ class World(ImagesWorld):
         return {path for path in self.root.glob("*/images/*/*") if path.is_file()}
 
     def assert_sound(self) -> None:
-        """Each guest has all its disks with what they hold; no image is nobody's; nothing is noted."""
+        """Checks that each guest has all its disks and data, and that no orphaned image or intent is left."""
         named = set()
         for vmid in self.texts:
             config = self.config(vmid)
@@ -110,7 +110,7 @@ WRITES: tuple[tuple[Any, str], ...] = (
 
 @pytest.fixture(scope="module")
 def prepared(tmp_path_factory: pytest.TempPathFactory) -> dict[bool, World]:
-    """A world with a guest and one with a template; tests have copies of them."""
+    """Returns a world with a guest and one with a template. Tests work on copies."""
     worlds = {}
     for is_template in (False, True):
         worlds[is_template] = World(tmp_path_factory.mktemp("prepared") / "world")
@@ -269,7 +269,7 @@ async def test_a_base_is_nobodys_to_write_to_whoever_names_it(
     disk = world.config(100).disks["scsi0"]
     with pytest.raises(GuestError, match="is the disk of a template and can't be changed"):
         await starter.drive(105, "scsi0", disk)
-    world.assert_sound()  # which looks at the modes of bases
+    world.assert_sound()  # also checks the file modes of base images
 
 
 async def test_a_clone_has_a_cloud_init_drive_of_its_own(prepared: dict[bool, World], tmp_path: Path) -> None:

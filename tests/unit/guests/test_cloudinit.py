@@ -162,7 +162,7 @@ def test_a_password_is_hashed_with_a_new_salt_and_a_hash_is_kept() -> None:
 
 
 def contents(image: bytes) -> tuple[str, dict[str, str]]:
-    """A drive's label and files, as a system with Rock Ridge reads them; those of Joliet are the same."""
+    """Returns a drive's label and files as read with Rock Ridge, and checks that Joliet has the same."""
     iso = pycdlib.PyCdlib()
     iso.open_fp(io.BytesIO(image))
     found: list[dict[str, str]] = []
@@ -318,7 +318,7 @@ JUNK = {
 async def test_a_drive_is_made_under_its_own_name_and_format_whatever_lies_there(
     node: Node, name: str, lies_there: str
 ) -> None:
-    """Configurations from Proxmox VE name a qcow2 image; one that was copied names another guest's."""
+    """Configurations from Proxmox VE name a qcow2 image, and a copied one names another guest's image."""
     path = node.storages.get("local").root / "images" / name
     path.parent.mkdir(parents=True)
     junk, elsewhere = JUNK[lies_there], path.parent / "elsewhere"

@@ -27,7 +27,7 @@ ROOT, USER = Identity("root@pam"), Identity("user@pve")
 
 
 class Rights:
-    """Root may all, others power VM 101 alone."""
+    """Root may do everything. Other users may only power VM 101 on and off."""
 
     def allowed(self, identity: Identity, path: str, privilege: str) -> bool:
         return identity == ROOT or (path, privilege) == ("/vms/101", "VM.PowerMgmt")
@@ -40,7 +40,7 @@ class Rights:
 
 
 class Daemons(Peers):
-    """Two nodes' daemons, each of which calls the other as a node; ``away`` are those that don't answer."""
+    """The daemons of two nodes, which call each other. The nodes in ``away`` don't answer."""
 
     def __init__(self, world: Any, root: Path) -> None:
         self.world, self.away = world, set[str]()
@@ -78,7 +78,7 @@ class Daemons(Peers):
     async def bulk(
         self, action: str, given: Mapping[str, str] | None = None, who: Identity = ROOT
     ) -> tuple[str, list[str]]:
-        """Ask n1; how its task ended, and the types and users of all tasks that ended."""
+        """Runs a bulk action on n1. Returns its status, and the types and users of all finished tasks."""
         match = ROUTER.match("POST", f"/cluster/bulk-action/guest/{action}")
         pairs = list((given or {}).items())
         self.callers["n1"].authorise(match, who, pairs)

@@ -128,7 +128,7 @@ balloon: 0
 
 @pytest.mark.parametrize("name", CONFIGS)
 def test_golden(name: str) -> None:
-    """``KVORUM_GOLDEN=1 pytest`` writes the files anew."""
+    """``KVORUM_GOLDEN=1 pytest`` regenerates the files."""
     text = "\n".join(build(CONFIGS[name])) + "\n"
     path = GOLDEN / f"{name}.txt"
     if os.environ.get("KVORUM_GOLDEN"):

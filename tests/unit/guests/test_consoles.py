@@ -22,7 +22,7 @@ from kvorum.store import Rename
 
 pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no qemu-system-x86_64 here")
 ECHO = bytes.fromhex("baf803 b03e ee bafd03 ec a801 74f8 baf803 ec ee ebf1")
-"""A boot sector: ``out 0x3f8, '>'``; then for ever: when 0x3fd says so, ``in`` from 0x3f8, ``out`` to it."""
+"""A boot sector that writes ``>`` to the serial port 0x3f8 and then echoes its input, polling 0x3fd."""
 SEEN = "memory: 32\nserial0: socket\nboot: order=net0\n"
 
 
@@ -36,7 +36,7 @@ class Client(Ends):
                 seen += await self.shown.get()
 
     async def size(self, password: str) -> tuple[int, int]:
-        """Log in as a VNC client does; width and height of the display."""
+        """Logs in as a VNC client does, and returns the display's width and height."""
         async with asyncio.timeout(30):
             assert await self.stream.exactly(12) == rfb.VERSION
             await self.put(rfb.VERSION)
@@ -45,7 +45,7 @@ class Client(Ends):
             await self.put(bytes([rfb.PASSWORD]))
             await self.put(rfb.response(await self.stream.exactly(16), password))
             assert await self.stream.exactly(4) == bytes(4)
-            await self.put(b"\0")  # it wants the display for itself, and gets it shared
+            await self.put(b"\0")  # asks for exclusive access, but gets shared access
             width, height = struct.unpack(">HH", await self.stream.exactly(4))
         return width, height
 
@@ -63,7 +63,7 @@ async def start(node: Node, text: str = SEEN) -> None:
 
 
 def is_seen(size: tuple[int, int]) -> bool:
-    """A display's size; the firmware changes it while the guest starts."""
+    """Returns whether this is one of the display sizes that the firmware uses during boot."""
     return size in ((640, 480), (720, 400))
 
 
@@ -123,7 +123,7 @@ async def test_a_guest_that_moves_away_says_where(node: Node) -> None:
     client, guest = Client(), node.manager.need_running(100)
     talk = shown(node, client)
     await client.size("12345678")
-    await node.store.write("nodes/n2/qemu-server/101.conf", "memory: 32\n")  # another's, and its folder
+    await node.store.write("nodes/n2/qemu-server/101.conf", "memory: 32\n")  # creates n2's folder
     await node.store.transact([Rename("nodes/n1/qemu-server/100.conf", "nodes/n2/qemu-server/100.conf")])
     await guest.stop("migrated to 'n2'")
     assert await talk == "VM 100 has moved to node 'n2'; open the console again"
@@ -146,7 +146,7 @@ async def test_a_guest_of_an_earlier_version_is_named(node: Node, monkeypatch: p
 
 
 async def test_many_consoles_are_opened_at_once(node: Node) -> None:
-    """Each descriptor reaches its own command, though QEMU keeps only the one that came last."""
+    """Each descriptor must reach its own command, although QEMU keeps only the last one."""
     await start(node)
     clients = [Client() for _ in range(12)]
     talks = [shown(node, client) for client in clients]
@@ -174,19 +174,19 @@ async def test_a_guest_without_display_has_no_picture(node: Node) -> None:
 
 
 async def speaking(node: Node) -> None:
-    """A guest that writes ``>`` to its serial port, then what is typed there."""
+    """Starts a guest that writes ``>`` to its serial port and then echoes its input."""
     volume = await node.storages.get("local").allocate(100, 1 << 20, "raw")
     node.storages.of(volume).path(volume).write_bytes(ECHO.ljust(510, b"\0") + b"\x55\xaa" + bytes(1 << 19))
     await start(node, f"memory: 32\nvga: none\nserial0: socket\nide0: {volume}\nboot: order=ide0\n")
 
 
 async def looking(node: Node, ports: SerialPorts) -> tuple[Client, asyncio.Task[str]]:
-    """Somebody who looks at the port and is answered."""
+    """Connects a client to the port and waits until the guest echoes."""
     client, guest = Client(), node.manager.need_running(100)
     talk = asyncio.create_task(ports.show(client, guest, "serial0"))
     answered = asyncio.create_task(client.until(b"x"))
     async with asyncio.timeout(30):
-        while not answered.done():  # what is typed before the guest has booted, the firmware throws away
+        while not answered.done():  # the firmware discards input until the guest has booted
             await client.put(b"0:1:x")
             await asyncio.wait({answered}, timeout=0.1)
     return client, talk

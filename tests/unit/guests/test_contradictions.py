@@ -49,12 +49,12 @@ COMMANDS: dict[str, tuple[ModuleType, str, dict[str, object], str]] = {
     "migrate": (migrate, "migrate", {"target": "n2"}, "migrate to n2"),
     "destroy": (configuration, "destroy", {}, "destroy"),
 }
-"""Each command's method, what it is given, and how it says that it holds the guest."""
+"""Each command's method, its parameters, and the text that names it when it holds the guest."""
 LOCKS = {"snapshot", "snapshot-delete", "rollback", "migrate", "clone"}
 
 
 class Held:
-    """A store whose writes wait until they are let go, once something is to be held."""
+    """Blocks a store's next write until the test releases it."""
 
     def __init__(self, node: Node, patch: pytest.MonkeyPatch) -> None:
         self.reached, self.go = asyncio.Event(), asyncio.Event()
@@ -73,7 +73,7 @@ class Held:
 
 
 class Guest:
-    """VM 100 of n1, with the snapshot ``old``, and the methods that change it as root calls them."""
+    """VM 100 on n1 with the snapshot ``old``. Calls the methods that change it, as root."""
 
     def __init__(self, world: World) -> None:
         self.world, self.node = world, world.nodes["n1"]
@@ -93,7 +93,7 @@ class Guest:
         await self.node.snapshots.take(100, "old", who="root@pam", log=self.world.log)
 
     async def do(self, name: str) -> None:
-        """Call the method, and carry its work out."""
+        """Calls the method and runs its task."""
         module, function, values, _ = COMMANDS[name]
         method: Method = getattr(module, function)
         kind = method.__annotations__["p"]
@@ -124,7 +124,7 @@ async def test_whatever_holds_a_guest_all_others_are_refused_with_its_name(
 ) -> None:
     monkeypatch.setattr(holds, "BUSY_WAIT_S", 0.02)
     held = Held(guest.node, monkeypatch)
-    if first == "start":  # it writes nothing: it is held where its QEMU begins
+    if first == "start":  # a start writes nothing, so it is paused where it launches QEMU
         _hold_starting(guest, monkeypatch, held)
     doing = asyncio.create_task(guest.do(first))
     await asyncio.wait_for(held.reached.wait(), 10)

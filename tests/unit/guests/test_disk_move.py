@@ -29,7 +29,7 @@ pytestmark = pytest.mark.skipif(not shutil.which(QEMU), reason="no QEMU here")
 
 
 class Moves:
-    """One guest of node n1 with a disk on ``local``, and moves of it."""
+    """A guest on node n1 with a disk on ``local``, and helpers that move the disk."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -89,7 +89,7 @@ class Moves:
         return await block_nodes.current_file(self.node.manager.need_running(100).monitor, key)
 
     async def assert_one(self, key: str = "scsi0") -> None:
-        """QEMU has one node of the disk, on the volume that the configuration names, and no job."""
+        """Checks that QEMU has no job and one block node for the disk, on the configured volume."""
         monitor = self.node.manager.need_running(100).monitor
         assert await mirror.jobs(monitor) == {}
         present = await block_nodes.present(monitor)
@@ -218,7 +218,7 @@ async def test_a_guest_that_dies_in_the_middle_keeps_its_disk(moves: Moves) -> N
 async def test_a_daemon_that_dies_leaves_what_the_configuration_says(
     moves: Moves, step: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The next daemon takes the copy if that was decided, and gives it up if not."""
+    """The next daemon switches to the copy if the move was committed, and discards the copy if not."""
 
     class Died(BaseException):
         pass
@@ -254,7 +254,7 @@ async def test_a_daemon_that_dies_leaves_what_the_configuration_says(
 async def test_a_copy_that_could_not_be_taken_is_named_by_nobody(
     moves: Moves, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It was decided, and QEMU does not go over: the configuration goes back to what the guest writes to."""
+    """The move was committed, but QEMU does not switch. The configuration reverts to the volume in use."""
 
     async def breaks(monitor: object, key: str) -> None:
         raise GuestError("the copy the copy failed: No space left on device")

@@ -59,7 +59,7 @@ class Target(Peers):
 
 
 class World:
-    """A guest that runs, its daemon, and what a user may ask of them."""
+    """A running guest, its daemon, and the operations that a user may request."""
 
     def __init__(self, root: Path) -> None:
         members = tuple(Member(name=f"n{i}", nodeid=i, address="127.0.0.1", online=True) for i in (1, 2))
@@ -98,7 +98,7 @@ class World:
         self.qemu.commands.clear()
 
     async def _boot(self, monitor: Monitor) -> None:
-        """What the command line gives a guest."""
+        """Creates the devices that the command line would create."""
         for key in ("scsi0", "virtio0"):
             path = self.root / f"vz/images/100/{self.config.disks[key].file.rpartition('/')[2]}"
             node = {"node-name": f"drive-{key}", "file": {"filename": str(path)}}
@@ -126,7 +126,7 @@ class World:
         await self.manager.detach()
 
     def unsound(self) -> str:
-        """What is not as it should be; empty: all is."""
+        """Returns the first inconsistency, or an empty text if there is none."""
         qemu = self.qemu
         if qemu.process.ended.is_set():
             return ""
@@ -159,7 +159,7 @@ class World:
             f"{what} {has}, not {wanted}" for what, (has, wanted) in found.items() if has != wanted
         )
 
-    # What may be asked
+    # Operations
 
     async def change(self, changes: dict[str, str], *delete: str) -> None:
         await self.changes.make(100, ConfigChange(changes, frozenset(delete)), who="root@pam")

@@ -147,7 +147,7 @@ ON_THE_COMMAND_LINE: dict[str, list[tuple[str, str]]] = {
     "vmgenid": [(f"vmgenid: {UUID}", f"vmgenid,guid={UUID}")],
     "watchdog": [("watchdog: i6300esb,action=pause", "-action watchdog=pause")],
 }
-"""Lines of a configuration, and what of QEMU's command line they must make."""
+"""Lines of a configuration, and the parts of QEMU's command line that they must produce."""
 
 LEFT_OUT = [
     (f"virtio0: {DISK},detect_zeroes=0", "detect-zeroes"),
@@ -157,7 +157,7 @@ LEFT_OUT = [
     ("ostype: wxp\nkvm: 1", "hv-"),
     ("ostype: l26\nkvm: 1", "hv-"),
 ]
-"""Lines that take something away."""
+"""Lines that remove something from the command line."""
 
 ELSEWHERE = {
     "arch": "x86_64 is the only one that starts",
@@ -193,7 +193,7 @@ REFUSED = (
     "parallel0",
     "virtiofs0",
 )
-"""Hardware that a start refuses with a sentence."""
+"""Hardware that a start refuses with an error message."""
 
 WRONG = {
     "acpi": "maybe", "affinity": "3-1", "agent": "1,type=pci", "allow-ksm": "perhaps", "amd-sev": "=some",
@@ -220,11 +220,11 @@ WRONG = {
     "vcpus": "-1", "vga": "cga", "virtio0": f"{DISK},queues=1", "virtiofs0": "=some", "vmgenid": "2",
     "vmstatestorage": "/mnt", "watchdog": "model=ib700,action=bark",
 }  # fmt: skip
-"""A wrong value of each option; ``None``: any text is right."""
+"""An invalid value for each option. ``None`` means that any text is valid."""
 
 
 def families() -> list[str]:
-    """Every option once; of numbered ones the first."""
+    """Returns every option once, and of numbered options only the first."""
     names = options.names()
     return [name for name in names if re.sub(r"\d+$", "0", name) in (name, name + "0") or
             re.sub(r"\d+$", "0", name) not in names]  # fmt: skip

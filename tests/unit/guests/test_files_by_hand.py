@@ -72,7 +72,7 @@ OBSTACLES = {
         "scsi1",
     ),
 }
-"""Lines without which a guest would lack something."""
+"""Lines that block a start, because the guest would lack something if they were ignored."""
 
 CHANGES = {
     "agent": "1", "boot": "order=net0", "ciuser": "eva", "cores": "4", "description": "neu", "memory": "512",
@@ -95,7 +95,7 @@ def with_line(line: bytes) -> bytes:
 
 
 def others(data: bytes, *keys: str) -> list[bytes]:
-    """The lines of the main part that are about none of these settings, and all of the sections."""
+    """Returns the main part's lines that belong to none of these settings, and all section lines."""
     main, title, rest = data.partition(b"[PENDING]")
     starts = [f"{key}:".encode() for key in keys if key != "description"]
     kept = [

@@ -34,7 +34,7 @@ from kvorum.storage import HalfMade, Storages
 pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no QEMU here")
 
 FOREIGN = "local:9998/vm-9998-pvc-0c5e-100-bb.qcow2"
-"""As the Kubernetes CSI plugin names its volumes; the id of the guest is in it by chance."""
+"""A name in the style of the Kubernetes CSI plugin. It contains the guest's id by chance."""
 OWN = "local:100/vm-100-disk-0.qcow2"
 PLACES = {
     "drive": f"scsi1: {FOREIGN},size=1M\n",
@@ -68,9 +68,9 @@ CALLS: Mapping[str, list[dict[str, object]]] = {
     "POST /kvorum/nodes/{node}/rescan": [{}],
     "POST /kvorum/nodes/{node}/leftovers": [{"orphans": 1}],
 }  # fmt: skip
-"""What is called, by method."""
+"""The parameters of the calls, by method."""
 TOUCH_NO_VOLUMES = frozenset({
-    f"PUT {_VM}/resize",  # it makes the volume larger, as its owner asks by this way
+    f"PUT {_VM}/resize",  # only enlarges the volume, which is how its owner requests that
     f"PUT {_VM}/cloudinit", f"POST {_VM}/monitor", f"PUT {_VM}/sendkey", f"POST {_VM}/spiceproxy",
     f"PUT {_VM}/snapshot/{{snapname}}/config", f"POST {_VM}/termproxy", f"POST {_VM}/vncproxy",
     f"POST /kvorum{_VM}/import-ovf", f"POST /kvorum{_VM}/restore",  # they make a new guest
@@ -95,7 +95,7 @@ def test_every_method_that_changes_a_guest_is_tried_or_touches_no_volumes() -> N
 
 
 class Guest:
-    """VM 100 with a disk of its own, and a volume of somebody else's in one of the ``PLACES``."""
+    """VM 100 with its own disk, and another owner's volume in one of the ``PLACES``."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -227,7 +227,7 @@ async def test_a_foreign_volume_on_a_shared_storage_does_not_hinder_a_migration(
         ("local:100/base-100-disk-0.raw/101/vm-101-disk-0.qcow2", 101, False),
         ("local:9998/vm-9998-pvc-100-x.raw", 9998, False),
         ("zp:vm-9998-pvc-100-x", 9998, False),
-        ("local:100/vm-9998-pvc-x.raw", 100, False),  # in the guest's folder, and named for another
+        ("local:100/vm-9998-pvc-x.raw", 100, False),  # in the guest's folder, but with another guest's name
         ("local:9998/vm-100-disk-0.raw", 9998, False),
         ("local:iso/vm-100-disk-0.iso", None, False),
         ("local:import/vm-100-disk-0.raw", None, False),

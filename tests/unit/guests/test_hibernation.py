@@ -50,7 +50,7 @@ class World:
         self.manager = self.node.manager
         self.log = Lines()
         self.began: list[dict[str, Any]] = []
-        """With what each QEMU was begun."""
+        """The options with which each QEMU was started."""
 
     async def setup(self, text: str = TEXT, qemu: Qemu | None = None) -> World:
         await self.store.write("storage.cfg", f"dir: local\n\tpath {self.root}/vz\n\tcontent images\n")
@@ -94,7 +94,7 @@ class World:
         await self.node.unfinished.settle_earlier()
 
     def assert_sound(self) -> None:
-        """It lies on disk and nothing of it runs, or it does not and nothing lies there."""
+        """Checks that the guest is either hibernated and not running, or has no saved state."""
         memory = state.memory(self.config)
         assert {path.name for path in self.images.glob("*")} == (
             set() if memory is None else {memory.name.rpartition("/")[2]}
@@ -107,7 +107,7 @@ class World:
 
 @pytest.fixture(autouse=True)
 def begun(monkeypatch: pytest.MonkeyPatch) -> list[dict[str, Any]]:
-    """QEMUs that are begun are stand-ins, which wait for memory."""
+    """Replaces new QEMUs with fakes that wait for incoming memory, and records their options."""
     asked: list[dict[str, Any]] = []
 
     async def start(starter: QemuStarter, config: GuestConfig, **options: Any) -> Qemu:
@@ -197,7 +197,7 @@ async def test_whenever_power_or_daemon_goes_the_guest_is_whole(tmp_path: Path, 
 
 @pytest.mark.parametrize("step", ["suspend", "wake"])
 async def test_a_write_that_takes_effect_after_the_daemon_has_died_decides(tmp_path: Path, step: str) -> None:
-    """The next daemon takes the guest up before the write that the dead one had sent is there."""
+    """The next daemon attaches to the guest before the dead daemon's write takes effect."""
     world = await (running if step == "suspend" else asleep)(tmp_path / "world")
     sent: list[tuple[Path, str, Qemu | None]] = []
     late: list[str] = []
@@ -225,7 +225,7 @@ async def test_a_write_that_takes_effect_after_the_daemon_has_died_decides(tmp_p
 
 
 def _copy(qemu: Qemu | None) -> Qemu | None:
-    """QEMU as it is at this moment, for a next daemon to talk to. A migration under way goes on by itself."""
+    """Returns a copy of the fake QEMU for the next daemon. A running migration continues in the copy."""
     if qemu is None:
         return None
     made = Qemu(qemu.config, status=qemu.status)

@@ -26,7 +26,7 @@ DEADLINE_S = 10.0
 
 
 class Tasks:
-    """Runs tasks, and remembers what they said."""
+    """Runs tasks and records their logs."""
 
     def __init__(self) -> None:
         self.logs: list[Lines] = []
@@ -48,7 +48,7 @@ async def _awaited(work: Any) -> None:
 
 
 class World:
-    """A node whose QEMUs are stand-ins."""
+    """A node with fake QEMUs."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
@@ -77,7 +77,7 @@ class World:
         self.store.set_membership(membership)
 
     async def up(self) -> Lines:
-        """Come up, and to the end of it."""
+        """Starts the guests as at boot, and returns the log of the finished task."""
         upid = self.host.come_up()
         await asyncio.wait_for(self.tasks.running[upid], DEADLINE_S)
         return self.tasks.logs[-1]

@@ -17,7 +17,7 @@ from kvorum.systemd import Systemd
 
 
 class Recorded(Systemd):
-    """Notes what would be sent over D-Bus, once it is known to have that form."""
+    """Records the D-Bus calls instead of sending them, after checking their format."""
 
     def __init__(self) -> None:
         super().__init__()

@@ -31,7 +31,7 @@ VERSION_0_1_0 = (
 
 @pytest.fixture
 async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
-    """Two nodes, and on n2 the record and the copied disk of VM 100, which comes from n1."""
+    """Two nodes. n2 has the record and the copied disk of VM 100, which is migrating from n1."""
     monkeypatch.setattr(target, "STORE_GRACE_S", 0.0)
     world = World(tmp_path, FACTS)
     await world.setup()

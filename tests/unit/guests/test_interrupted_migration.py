@@ -86,7 +86,7 @@ async def test_a_target_whose_qemu_dies_leaves_the_guest_running_at_the_source(w
 async def test_a_target_that_loses_power_with_a_write_under_way_does_not_hold_the_guest(
     world: World, moment: str
 ) -> None:
-    """Its QEMU stopped looks so from here: connections that are open, and nothing that answers."""
+    """A stopped QEMU looks the same to the source: its connections stay open, but nothing answers."""
     await begin(world, "local")
     guest = world.nodes["n1"].manager.need_running(100)
     migration = world.migration(with_local_disks=True, rate_kib_s=64)
@@ -221,7 +221,7 @@ async def test_the_next_daemon_lets_the_guest_go_on_at_the_source(world: World, 
 async def test_a_stopped_guest_whose_source_daemon_died_is_unlocked_and_the_target_lets_go(
     world: World,
 ) -> None:
-    """The next daemon finds the lock and no QEMU; the target takes the lock's end as the word."""
+    """The next daemon finds the lock but no QEMU. The target gives up when the lock is removed."""
     await create(world, "local", "")
     migration, hanging = world.migration(with_local_disks=True), asyncio.Event()
 

@@ -30,7 +30,7 @@ BASE = "memory: 32\nvga: none\nscsihw: virtio-scsi-pci\nnet0: virtio=BC:24:11:00
 
 
 class Guest:
-    """A guest that runs here, and a daemon that follows it."""
+    """A running guest, and a daemon that watches it."""
 
     def __init__(self, node: Node) -> None:
         self.node = node
@@ -69,7 +69,7 @@ class Guest:
         await node.manager.attach()
 
     async def settled(self) -> None:
-        """Wait until nothing waits any more."""
+        """Waits until no change is pending."""
         async with asyncio.timeout(15):
             while self.config.pending or self.node.manager.need_running(100).record.leaving:
                 await asyncio.sleep(0.02)
@@ -98,7 +98,7 @@ async def guest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
         ("net0", "another"),
         ("virtio0", "gone"),
         ("virtio0", "another"),
-        ("scsi1", "gone"),  # with its controller; a SCSI disk alone needs no consent
+        ("scsi1", "gone"),  # with its controller; only that needs the guest's consent
     ],
 )
 async def test_what_waits_takes_effect_when_the_guest_lets_go_late(

@@ -23,7 +23,7 @@ NOTE = Note(vmid=100, purpose="clone", volumes=("local:100/vm-100-disk-1.raw",))
 
 
 class World:
-    """A node with VM 100, whose disk is on a directory that two storages name."""
+    """A node with VM 100, whose disk is in a directory that two storages share."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
@@ -121,7 +121,7 @@ async def test_volumes_of_guests_that_dont_exist_go_only_when_that_is_asked(worl
 
 
 async def test_a_guest_that_lies_suspended_on_disk_is_no_leftover(world: World) -> None:
-    """To lift its lock would be to give its memory up."""
+    """Removing its lock would discard its saved memory."""
     memory = await world.node.storages.get("local").allocate(100, 1 << 20, "raw", "vm-100-state-suspend.raw")
     kept = f"lock: suspended\nvmstate: {memory}\nrunningmachine: pc-i440fx-10.0\nrunningcpu: qemu64\n"
     await world.store.write(CONF, f"{kept}scsi0: same:100/vm-100-disk-0.raw,size=1M\n")

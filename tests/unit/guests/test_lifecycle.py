@@ -161,7 +161,7 @@ echo "$2" >> PHASES
 
 
 async def hookscript(node: Node, fails: str = "") -> Path:
-    """Give the guest a script; where it notes its phases."""
+    """Gives the guest a hook script, and returns the file in which the script logs its phases."""
     storage = node.storages.get("local")
     script, phases = storage.root / "snippets/hook.sh", storage.root / "phases"
     script.parent.mkdir(parents=True, exist_ok=True)

@@ -89,7 +89,7 @@ async def test_the_memory_goes_under_tls_unless_told_otherwise(world: World, sec
 async def test_memory_and_disks_go_to_the_target_s_address_in_the_network_asked_for(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Loopback has all of 127.0.0.0/8; the target says it has this one."""
+    """Loopback has all of 127.0.0.0/8, and the target reports one of these addresses as its own."""
     monkeypatch.setattr(network, "own_addresses", lambda: ["127.0.0.1", "127.9.0.7"])
     execute, told = Monitor.execute, list[str]()
 

@@ -12,7 +12,7 @@ outcomes = st.lists(st.sampled_from(list(Outcome)), min_size=40, max_size=40)
 
 
 def walk(state: State, results: list[Outcome]) -> tuple[State, list[tuple[Do, Outcome]], bool]:
-    """Run a migration in which steps end as told; whether the store really moved the configuration."""
+    """Runs a migration with the given step outcomes. Also returns whether the configuration really moved."""
     trace: list[tuple[Do, Outcome]] = []
     moved = False
     for result in [*results, *[Outcome.DONE] * 20]:

@@ -40,7 +40,7 @@ async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
 
 
 async def begin(world: World, storage: str) -> Path:
-    """Start VM 100 on n1 with one disk; the disk's path."""
+    """Starts VM 100 on n1 with one disk, and returns the disk's path."""
     kind = world.nodes["n1"].storages.get(storage)
     volume = await kind.allocate(100, 8 << 20, "qcow2")
     disk = f"scsihw: virtio-scsi-pci\nscsi0: {volume},size=8M\n"
@@ -109,7 +109,7 @@ async def test_the_next_daemon_keeps_guest_and_disk_as_well(world: World, node: 
 async def test_a_guest_that_arrived_half_starts_anew_with_its_disk_once_its_source_is_off(
     world: World,
 ) -> None:
-    """The source loses power while the memory is on its way: its connections stay, and say nothing more."""
+    """The source loses power during the memory transfer. Its connections stay open but silent."""
     disk = await begin(world, "local")
     migration, sending = world.migration(with_local_disks=True), asyncio.Event()
     source = world.nodes["n1"].manager.need_running(100)

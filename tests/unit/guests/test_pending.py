@@ -109,7 +109,7 @@ ANEW = "local:100/vm-100-disk-2.raw,size=1G"
 
 
 def test_a_disk_that_waits_and_is_asked_for_anew_leaves_its_first_volume_unused() -> None:
-    """A second ``qm set --sata0 local:4`` makes a second volume: the first stood nowhere then."""
+    """A second ``qm set --sata0 local:4`` creates a second volume, and the first must not be orphaned."""
     waiting = staged(parse(BASE), ConfigChange({"sata0": WAITING}))
     config = staged(waiting, ConfigChange({"sata0": ANEW}))
     assert (config.pending.changes["sata0"], config.settings["unused0"]) == (ANEW, WAITING.partition(",")[0])

@@ -28,7 +28,7 @@ pytestmark = pytest.mark.skipif(not shutil.which(QEMU), reason="no QEMU here")
 
 
 class Reading:
-    """A guest of node n1 with a qcow2 disk on SCSI and a raw one on virtio with a thread of its own."""
+    """A guest on node n1 with a qcow2 disk on SCSI, and a raw disk on virtio with its own I/O thread."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -62,7 +62,7 @@ class Reading:
             assert not said.strip(), said
 
     async def read(self, disk: PointDisk, at_mib: int = 0) -> int:
-        """The byte that a MiB of a disk is full of."""
+        """Returns the byte that fills one MiB of a disk."""
 
         def read() -> int:
             with disk.open() as source:
@@ -95,7 +95,7 @@ async def reading(tmp_path: Path) -> AsyncIterator[Reading]:
 
 
 def extents(disk: PointDisk) -> list[tuple[int, int]]:
-    """Where data are, or what has changed, in MiB."""
+    """Returns the extents that have data or changes, in MiB."""
     with disk.open() as source:
         return [(e.offset // MIB, e.length // MIB) for e in source.extents() if e.data]
 
@@ -129,7 +129,7 @@ async def test_the_guest_overwrites_for_free_what_the_reader_needs_no_more(readi
             source.forget(offset, length)
 
     def copied() -> list[int]:
-        """The MiB of old content that are kept of each disk."""
+        """Returns how many MiB of old content are kept for each disk."""
         files = reading.points._open[100].scratch
         return [os.fstat(file.fileno()).st_blocks * 512 // MIB for file in files]
 
@@ -141,7 +141,7 @@ async def test_the_guest_overwrites_for_free_what_the_reader_needs_no_more(readi
         assert all(nodes[f"point-scratch-{key}"]["cache"]["no-flush"] for key in KEYS)
         for disk in point.disks.values():
             await asyncio.to_thread(forget, disk, 0, 2 * MIB)
-            await asyncio.to_thread(forget, disk, 5 * MIB + 512, MIB)  # no whole blocks at its ends
+            await asyncio.to_thread(forget, disk, 5 * MIB + 512, MIB)  # not aligned to blocks
         assert copied() == [0, 0]
         await reading.write(3, length_mib=2)
         assert copied() == [0, 0]
@@ -176,7 +176,7 @@ async def test_what_has_changed_since_a_point_is_told(reading: Reading) -> None:
     await reading.write(2, at_mib=2)
     second, found = await take()
     assert found == {(2, 1, 7, 1)} and all(disk.incremental for disk in second.disks.values())
-    # The second copy failed at its reader: the record still reaches back to the first.
+    # The second copy's reader failed, so the dirty bitmap still reaches back to the first.
     _, found = await take()
     assert found == {(2, 1, 7, 1)}
     records = await running.records(reading.node.manager.need_running(100).monitor, KEYS)
@@ -196,7 +196,7 @@ async def test_a_full_scratch_file_loses_the_point_and_not_the_guests_write(
     await reading.node.manager.start(100)
 
     def scratch_file(folder: Path, size_bytes: int) -> IO[bytes]:
-        """A file that takes no write."""
+        """Returns a file that refuses every write."""
         descriptor = os.memfd_create("full", os.MFD_ALLOW_SEALING)
         os.truncate(descriptor, size_bytes)
         fcntl.fcntl(descriptor, fcntl.F_ADD_SEALS, fcntl.F_SEAL_WRITE)
@@ -231,7 +231,7 @@ async def test_a_reader_that_stops_reading_holds_up_nobody(reading: Reading) -> 
     await reading.node.manager.start(100)
     async with reading.points.take(100, "backup", reading.log) as point:
         with point.disks["scsi0"].open() as source:
-            source._lanes[0]._socket.sendall(  # the largest request, whose answer nobody takes
+            source._lanes[0]._socket.sendall(  # the largest request; its answer is never read
                 bytes.fromhex("25609513 0000 0000 0000000000000001 0000000000000000 00020000")
             )
             await reading.node.manager.suspend(100)
@@ -259,7 +259,7 @@ async def test_readers_learn_at_once_that_qemu_was_killed(reading: Reading) -> N
         async with reading.points.take(100, "backup", reading.log) as point:
             os.kill(guest.record.pid, signal.SIGKILL)
             assert await guest.process.wait(60)
-            with pytest.raises(NbdError, match=r"refused|No such file"):  # and not: no answer in time
+            with pytest.raises(NbdError, match=r"refused|No such file"):  # not a timeout
                 await asyncio.to_thread(point.disks["scsi0"].open)
             raise NbdError("the reader gives up", point.disks["scsi0"].socket)
 

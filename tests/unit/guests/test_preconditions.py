@@ -87,7 +87,7 @@ ASKED: dict[str, list[dict[str, object]]] = {
 }  # fmt: skip
 COPIES_A_RUNNING_DISK = (f"POST {_VM}/clone", "running")
 MANY = ("startall", "stopall", "suspendall", "migrateall", "/guests/", "bulk", "leftovers", "host")
-"""Tasks for many guests warn of each that fails."""
+"""Tasks for many guests log a warning for each guest that fails."""
 BEGIN_TASKS = {
     f"{method.verb} {method.path}": method
     for method in packages.methods()
@@ -98,7 +98,7 @@ BEGIN_TASKS = {
 
 
 class ReachedQemuError(KvorumError):
-    """The task has come to where QEMU begins."""
+    """The task has reached the point where it starts QEMU."""
 
 
 @pytest.fixture

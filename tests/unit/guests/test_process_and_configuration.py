@@ -58,7 +58,7 @@ TROUBLE = {
     "missing": "its configuration 'nodes/n1/qemu-server/100.conf' is missing.*'qm stop 100'",
     "elsewhere": "its configuration is on node 'n2'.*'qm stop 100'",
 }
-"""What is said of a running guest beside its status."""
+"""The warning that is shown beside a running guest's status."""
 
 
 @pytest.fixture
@@ -76,7 +76,7 @@ async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
 
 
 async def make(world: World, process: str, config: str) -> int:
-    """Bring about one row of the table on node n1; the pid of its QEMU, 0 without."""
+    """Sets up one combination on node n1. Returns the pid of its QEMU, or 0 if there is none."""
     node = world.nodes["n1"]
     await world.shared.write(HERE, TEXT)
     if process == "half":
@@ -115,7 +115,7 @@ def context(world: World, node: Node, identity: Identity | None = None) -> Conte
 
 
 async def do(world: World, name: str, node: str = "n1", **more: object) -> str:
-    """Carry a command out; what it raises as text, empty when it did what it was asked."""
+    """Runs a command. Returns its error as text, or an empty text on success."""
     method, values = METHODS[name]
     kind = method.__globals__[method.__annotations__["p"]]
     ctx = context(world, world.nodes[node], more.pop("identity", None))  # type: ignore[arg-type]
@@ -128,7 +128,7 @@ async def do(world: World, name: str, node: str = "n1", **more: object) -> str:
 
 
 async def restart(node: Node) -> None:
-    """The daemon ends, and the next one takes up what runs."""
+    """Restarts the daemon, which attaches to the running guests."""
     await node.manager.detach()
     node.manager = GuestManager(node.store, node.manager.starter)
     node.unfinished = Unfinished(node.manager, node.storages, node.paths.state / "unfinished")
@@ -139,7 +139,7 @@ async def restart(node: Node) -> None:
 
 
 async def shown(world: World) -> dict[str, Any] | None:
-    """The guest's row in n1's list, which must say the same as its status."""
+    """Returns the guest's row in n1's list, and checks that it agrees with the guest's status."""
     ctx = context(world, world.nodes["n1"])
     rows = json.loads((await status.index(ctx, status.ListParameters(node="n1"))).json)
     one = next((row for row in rows if row["vmid"] == 100), None)
@@ -229,7 +229,7 @@ async def test_a_qemu_that_goes_on_is_a_running_guest_again(world: World) -> Non
 
 
 async def test_no_second_qemu_begins_while_one_lives_that_the_daemon_does_not_know(world: World) -> None:
-    """The guard is where a QEMU is begun, so it holds for whoever begins one."""
+    """The check is in the code that starts QEMU, so it applies to every caller."""
     pid = await make(world, "hanging", "here")
     node = world.nodes["n1"]
     await node.manager.detach()

@@ -27,7 +27,7 @@ FACTS = NodeFacts("qemu-system-x86_64", "10.0.2", "tcg", {"pc": "pc-i440fx-10.0"
 
 
 class Rights:
-    """Root may all, others all but allocate on storages and change the cluster's options."""
+    """Root may do everything. Other users lack only Datastore.Allocate and Sys.Modify."""
 
     def allowed(self, identity: Identity, path: str, privilege: str) -> bool:
         return identity == ROOT or privilege not in ("Datastore.Allocate", "Sys.Modify")
@@ -38,7 +38,7 @@ class Rights:
 
 @dataclass
 class Asked:
-    """Calls carried out as far as the options that they make."""
+    """Runs calls only until they have built their options."""
 
     world: guests_world.World
     caller: Caller
@@ -58,7 +58,7 @@ class Asked:
         return rate
 
     async def import_rate(self, path: str, who: Identity = ROOT, **given: str) -> int:
-        """KiB/s that qemu-img is asked for when a call imports an image."""
+        """Returns the rate in KiB/s that qemu-img gets when a call imports an image."""
         told: list[int] = []
         real = images.convert
 
@@ -155,7 +155,7 @@ IMPORT = "POST /kvorum/nodes/n1/qemu/101/import-disk"
 
 @pytest.fixture
 async def image(tmp_path: Path, asked: Asked) -> str:
-    """An image on the node's disk; in the storage ``shared`` lies another."""
+    """Returns an image on the node's disk. The storage ``shared`` gets another one."""
     config = asked.world.shared.read("storage.cfg")
     assert config is not None
     limited = config.text.replace("bwlimit clone=300", "bwlimit restore=700,clone=300")

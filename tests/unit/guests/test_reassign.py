@@ -174,7 +174,7 @@ def test_an_unused_disk_of_a_running_guest_may_go_to_a_running_one() -> None:
     assert check(config(100, DISK), config(101, ""), move, frozenset({100, 101})).name.endswith("1.raw")
 
 
-# Found again
+# Rescan
 
 
 def volume(volid: str, size: int = MIB, vmid: int = 100) -> Volume:

@@ -13,7 +13,7 @@ from kvorum.guests.console.rfb import BadClient, ByteStream
 
 
 class Talker:
-    """The other side: says its words one message after the other, remembers what it was told."""
+    """The other side: sends its messages one by one, and records the bytes that it receives."""
 
     def __init__(self, *words: bytes, password: str = "") -> None:
         self.words = list(words)

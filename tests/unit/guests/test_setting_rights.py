@@ -54,7 +54,7 @@ NEEDS = {
         "parallel": "/dev/parport0", "virtiofs": "dirid=a",
     },
 }  # fmt: skip
-"""A value of every setting, by the privilege that it needs; numbered ones without their number."""
+"""A value for every setting, by required privilege. Numbered settings have no number here."""
 PRIVILEGES = [privilege for privilege in [DISC, *NEEDS] if privilege != ROOT]
 ELSEWHERE = {("/storage/local", "Datastore.Allocate"), ("/sdn/zones/localnetwork/vmbr0", "SDN.Use")}
 
@@ -64,7 +64,7 @@ def family(key: str) -> str:
 
 
 def samples() -> dict[str, tuple[str, str]]:
-    """By setting: what it needs, and a value."""
+    """Returns each setting's required privilege and a value."""
     by_family = {name: (needs, value) for needs, all_ in NEEDS.items() for name, value in all_.items()}
     # ``cdrom`` is another word for ide2 and never reaches the check.
     keys = [key for key in options.names() if key[-1] in "01" or not key[-1].isdigit()]

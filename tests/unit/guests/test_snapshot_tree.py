@@ -197,7 +197,7 @@ def with_snapshots(count: int) -> str:
 
 @pytest.mark.timeout(30)
 def test_a_thousand_snapshots_are_listed_in_a_moment() -> None:
-    """Each snapshot's settings cost their own lines, not the whole file: that took minutes."""
+    """Reading a snapshot must parse only its own lines. Parsing the whole file each time took minutes."""
     many = config(with_snapshots(1500))
     began = time.process_time()
     assert len(tree.rows(many, "", False)) == 1501

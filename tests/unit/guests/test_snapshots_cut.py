@@ -42,7 +42,7 @@ class World(ImagesWorld):
         return self.node.snapshots
 
     async def setup(self) -> None:
-        """A guest with snapshots one and two, the second with memory; what it holds is 1, then 2, then 3."""
+        """Creates snapshot one, and snapshot two with memory. The disks hold 1, then 2, then 3."""
         await self.configure({})
         local = self.node.storages.get("local")
         for _ in DISKS:
@@ -62,7 +62,7 @@ class World(ImagesWorld):
             image_io(self.images / name, "qcow2", f"write -P {content} 0 64k")
 
     def content(self) -> set[int]:
-        """What the disks hold; more than one when they differ."""
+        """Returns the disks' first bytes as a set, which has several elements if the disks differ."""
         shown = (image_io(self.images / name, "qcow2", "read -v 0 16") for name in DISKS)
         return {int(text.split()[1], 16) for text in shown}
 
@@ -75,12 +75,12 @@ class World(ImagesWorld):
         return self.texts[100]
 
     async def inside(self) -> set[frozenset[str]]:
-        """The names of the snapshots inside the images; more than one set when they differ."""
+        """Returns the snapshot names inside the images: several sets if the images differ."""
         local = self.node.storages.get("local")
         return {await local.snapshots(VolumeId("local", f"100/{name}")) for name in DISKS}
 
     async def assert_sound(self) -> None:
-        """The guest and its snapshots are whole; no volume is nobody's; nothing is noted."""
+        """Checks that guest and snapshots are intact, and that no orphaned volume or intent is left."""
         config = self.config()
         assert config.lock is None
         assert all(each.step is None for each in tree.snapshots(config).values())
@@ -94,7 +94,7 @@ class World(ImagesWorld):
 
 @pytest.fixture(scope="module")
 def prepared(tmp_path_factory: pytest.TempPathFactory) -> World:
-    """A world that is set up once; each test has copies of it."""
+    """A world that is set up once. Each test works on copies."""
     world = World(tmp_path_factory.mktemp("prepared") / "world")
     asyncio.run(world.setup())
     return world
@@ -128,7 +128,7 @@ WRITES: tuple[tuple[Any, str], ...] = (
 
 
 def shown(config: GuestConfig) -> str:
-    """A configuration without what differs from run to run."""
+    """Returns a configuration without the lines that differ between runs."""
     lines = config.document.render().splitlines()
     return "\n".join(line for line in lines if not line.startswith(("snaptime", "vmgenid")))
 
@@ -166,7 +166,7 @@ async def test_whenever_the_daemon_dies_the_next_one_leaves_the_guest_whole(
 async def test_whatever_fails_the_guest_is_whole_once_it_can_be(
     prepared: World, tmp_path: Path, step: str, error: BaseException
 ) -> None:
-    """Each write fails once, before or after it was made; what was noted is settled, at the latest later."""
+    """Each write fails once, before or after it takes effect. Recovery then finishes the recorded step."""
     failing, ended = 0, False
     while not ended:
         world = await copy_of(prepared, tmp_path / f"{failing}")
@@ -255,7 +255,7 @@ async def test_a_write_of_unknown_fate_that_took_effect_is_a_snapshot(
         nonlocal calls
         calls += 1
         result = await real(*arguments, **options)
-        if calls == 2:  # the first notes it
+        if calls == 2:  # the first write records the intent
             raise OutcomeUnknown("the answer was lost")
         return result
 

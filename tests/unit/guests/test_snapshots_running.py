@@ -44,7 +44,7 @@ class Agent:
 
 
 class World:
-    """A node with one running guest of two disks."""
+    """A node with one running guest that has two disks."""
 
     def __init__(self, root: Path, *, ends: str = "completed", settings: str = "") -> None:
         self.root = root
@@ -78,7 +78,7 @@ class World:
         return {path.name for path in (self.root / "vz/images/100").glob("*")}
 
     def assert_sound(self) -> None:
-        """The guest runs; it has the snapshot whole or nothing of it."""
+        """Checks that the guest runs, and that its snapshot is either complete or absent."""
         assert self.qemu.status == "running" or self.qemu.closed.is_set()
         assert not self.qemu.record.standing
         assert not self.qemu.capabilities.get("mapped-ram") or self.qemu.closed.is_set()
@@ -167,7 +167,7 @@ async def test_the_state_of_a_tpm_is_copied_while_the_guest_stands_still(
 
 
 async def steps(tmp_path: Path, with_memory: bool) -> int:
-    """How often QEMU and the store are asked in one snapshot."""
+    """Returns the number of commands that one snapshot sends to QEMU."""
     world = World(tmp_path / "count")
     await world.setup()
     await world.take(with_memory)
@@ -179,7 +179,7 @@ async def steps(tmp_path: Path, with_memory: bool) -> int:
 async def test_whatever_qemu_refuses_the_guest_goes_on_and_nothing_stays(
     tmp_path: Path, with_memory: bool, error: Exception | None
 ) -> None:
-    """``None``: the user stops the task there."""
+    """With the error ``None``, the user cancels the task at that step."""
     for step in range(await steps(tmp_path, with_memory)):
         world, count = World(tmp_path / f"{step}"), 0
         await world.setup()
@@ -202,7 +202,7 @@ async def test_whatever_qemu_refuses_the_guest_goes_on_and_nothing_stays(
 
         world.qemu.fails = fails
         with pytest.MonkeyPatch.context() as patch:
-            if isinstance(error, QmpLost):  # what QEMU had open is the storage's then
+            if isinstance(error, QmpLost):  # without QEMU, the storage deletes the snapshots
                 _storage_deletes(patch, world.qemu)
             with contextlib.suppress(GuestError, asyncio.CancelledError):
                 await task

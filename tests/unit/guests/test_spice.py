@@ -91,7 +91,7 @@ async def test_what_is_no_spice_is_told_apart(node: Node, said: bytes) -> None:
 
 @pytest.mark.parametrize(("caps", "header"), [(USUAL, "<HI"), (AUTH_SELECTION, "<8xHI4x")])
 async def test_each_message_of_qemus_is_one_of_the_websockets(node: Node, caps: int, header: str) -> None:
-    """They become TLS records, and spice-gtk overlooks the second message of a record."""
+    """Each becomes a TLS record, and spice-gtk misses the second message in a record."""
     await start(node)
     session, client = SpiceSession(100, ANNA), Client()
     talk = shown(node, client, session)

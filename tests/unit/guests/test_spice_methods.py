@@ -28,7 +28,7 @@ USERS = "user:anna@pve:1:0:::::\nacl:1:/vms/100:anna@pve:PVEVMUser:\n"
 
 
 class Tasks:
-    """Begins tasks, and remembers them."""
+    """Starts tasks and records them."""
 
     def __init__(self) -> None:
         self.begun: list[tuple[str, str, str]] = []
@@ -60,7 +60,7 @@ class World:
         return dict((await spice.spice(self.context(ANNA), asked)).shown)
 
     async def opened(self, ticket: object, socket: WebSocket, vmid: int = 100) -> asyncio.Future[None]:
-        """A channel, as it comes from the proxy without anybody's credentials."""
+        """Opens a channel as the proxy does, without credentials."""
         asked = spice.SpiceSocketParameters(node="n1", vmid=vmid, ticket=str(ticket))
         return asyncio.ensure_future((await spice.channel(self.context(NOBODY), asked))(socket))
 

@@ -31,7 +31,7 @@ pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-im
 
 
 async def broken_off(world: World, at: Path, text: str, config: str | None) -> World:
-    """What the next daemon finds, when the last one died at the moment that was copied to ``at``."""
+    """Returns the world that the next daemon finds after a crash at the moment that was copied to ``at``."""
     later = World(at)
     await later.store.write("storage.cfg", text.replace(str(world.root), str(at)))
     if config is not None:
@@ -53,7 +53,7 @@ CHANGES: dict[str, tuple[Any, dict[str, object]]] = {
 
 
 async def begun(tmp_path: Path, change: str) -> tuple[World, Any, dict[str, object]]:
-    """A world in which the change can be made."""
+    """Returns a world in which the change can be made."""
     world = World(tmp_path / "world")
     await world.setup()
     source = tmp_path / "source.raw"
@@ -117,7 +117,7 @@ async def test_a_change_that_is_cancelled_or_fails_leaves_nothing(tmp_path: Path
         world, method, values = await begun(tmp_path / type(error).__name__, change)
         before, images_before = world.config(), world.images
         creates = method is configuration.create
-        world.node.store.failures = [None, error] if creates else [error]  # the first is the lock
+        world.node.store.failures = [None, error] if creates else [error]  # the first write is the lock
         with pytest.raises(type(error)):
             await world.do(method, values)
         assert str(world.config()) == str(before)

@@ -17,7 +17,7 @@ from kvorum.guests.qemu.commandline import Wiring, command_line, socket_names
 
 @pytest.fixture
 def world(tmp_path: Path) -> Path:
-    """Two alike sticks, a key, and what is no device."""
+    """Two identical USB sticks, a security key, and an entry that is not a device."""
     devices = tmp_path / "dev"
     for name, ids, bus, number in (
         ("1-2", "0951:1666", 1, 4),

@@ -130,7 +130,7 @@ def test_a_card_of_several_queues_has_as_many_descriptors_also_when_it_is_plugge
 
 
 class Kernel:
-    """Remembers what it is asked, VLANs as pyroute2 writes them; refuses ``refuses`` with ``code``."""
+    """Records requests, with VLANs in pyroute2's format. Fails the request ``refuses`` with ``code``."""
 
     def __init__(self, *links: str, refuses: str = "", code: int = 95) -> None:
         self.links = {name: index for index, name in enumerate(links, 1)}

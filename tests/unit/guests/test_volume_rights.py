@@ -197,7 +197,7 @@ def test_a_file_that_can_not_be_opened_is_named(tmp_path: Path) -> None:
 
 def test_what_keeps_qemu_from_a_file_is_told_with_its_mode_and_the_remedy() -> None:
     uid, owner = 0x70000064, os.getuid()
-    with tempfile.TemporaryDirectory() as place:  # pytest's own are closed to others
+    with tempfile.TemporaryDirectory() as place:  # other users can't enter pytest's directories
         folder, file = Path(place), Path(place, "disk.raw")
         file.touch(mode=0o600)
         folder.chmod(0o700)

@@ -34,15 +34,15 @@ WHOLE = ("/storage/local", "Datastore.Allocate")
 
 
 class Kind(NamedTuple):
-    """A kind of volume, and what it takes."""
+    """A kind of volume, and the rights that each use of it needs."""
 
     volume: str
     attach: str
-    """To have it as a disk: ``FREE``, ``NEVER``, ``ROOT``, or the VM on which it takes a right."""
+    """To attach it as a disk: ``FREE``, ``NEVER``, ``ROOT``, or the VM on which a right is needed."""
     copy: str
-    """To get its data."""
+    """To copy its data."""
     disc: str
-    """To have it as a CD."""
+    """To attach it as a CD."""
 
 
 KINDS = {
@@ -78,7 +78,7 @@ async def tenants(tmp_path: Path) -> Tenants:
 
 
 async def go(tenants: Tenants, way: str, volume: str, rights: set[tuple[str, str]]) -> None:
-    """Take a volume one way. Raises ``KvorumError`` if the caller may not, or nobody may."""
+    """Uses a volume in one of the ways. Raises ``KvorumError`` if that is not allowed."""
     if way in ("set", "set later", "set as CD"):
         name = f"{'POST' if way == 'set later' else 'PUT'} {_VM}/config"
         key, more = ("ide2", ",media=cdrom") if way == "set as CD" else ("scsi1", "")
@@ -103,7 +103,7 @@ async def go(tenants: Tenants, way: str, volume: str, rights: set[tuple[str, str
 
 
 async def restore(tenants: Tenants, volume: str, rights: set[tuple[str, str]]) -> None:
-    """A backup operator puts back a VM whose backup somebody else may have written."""
+    """Restores a VM as a backup operator, from a backup that another user may have written."""
     name = f"vzdump-qemu-{MINE}-2026_03_13-21_00_04.vma.zst"
     write_archive(tenants.root / "vz/dump" / name, f"ide2: {volume},media=cdrom\nmemory: 16\n", {})
     node, services = tenants.node, Services()
@@ -126,7 +126,7 @@ WAYS = {
     "restore": ("disc", ATTACH),
     "clone": ("attach", COPY),
 }
-"""What each way does with the volume, and the right that it takes on the volume's VM."""
+"""How each way uses the volume, and the right that it needs on the volume's VM."""
 
 
 @pytest.mark.parametrize("way", WAYS)
@@ -150,7 +150,7 @@ async def test_each_way_takes_the_right_of_the_volumes_owner(tenants: Tenants, w
 
 
 async def outcome(tenants: Tenants, way: str, volume: str, rights: set[tuple[str, str]]) -> str | None:
-    """Why the caller may not, or ``None``."""
+    """Returns the reason for the refusal, or ``None`` if the call is allowed."""
     before = tenants.store.read(f"nodes/n1/qemu-server/{MINE}.conf")
     assert before is not None
     try:

@@ -24,14 +24,14 @@ MAIN = "memory: 32\nscsihw: virtio-scsi-single\nserial0: socket\nvga: none\n"
 
 @pytest.fixture
 async def world(tmp_path: Path) -> AsyncIterator[World]:
-    """Two nodes, each with a storage of its own, ``local``."""
+    """Two nodes, each with its own storage ``local``."""
     world = World(tmp_path, await guests_world.qemu_facts())
     yield world
     await world.close()
 
 
 async def write(world: World, waits: str, *, runs: bool) -> VolumeId:
-    """VM 100 with a disk, ``DISK`` in the text of what waits; returns its volume."""
+    """Creates VM 100 with a disk and returns its volume, which replaces ``DISK`` in the pending text."""
     node = world.nodes["n1"]
     volume = await node.storages.get("local").allocate(100, 8 * MIB, "qcow2")
     text = f"{MAIN}scsi0: {volume},size=8M\n"
@@ -72,7 +72,7 @@ async def test_what_waits_goes_along_to_another_node(world: World, waits: str, r
             world.nodes["n1"].storages.get("local").allocate(100, 4 * MIB, "qcow2", "vm-100-cloudinit.qcow2")
         )
         assert len(files(world, "n1")) == 2
-        # What lies in its place at the target gives it no other name.
+        # A file with the same name at the target does not change the drive's name.
         way = world.nodes["n2"].storages.get("local").root / "images/100/vm-100-cloudinit.qcow2"
         way.parent.mkdir(parents=True)
         way.touch()

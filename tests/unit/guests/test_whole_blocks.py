@@ -30,7 +30,7 @@ CONF = "nodes/n1/qemu-server/100.conf"
 
 @pytest.fixture
 async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
-    """``shared`` makes volumes of whole MiB, as ZFS does."""
+    """The storage ``shared`` rounds volumes up to whole MiB, as ZFS does."""
     allocate = DirectoryStorage.allocate
 
     async def rounded(kind: DirectoryStorage, vmid: int, size: int, *more: Any, **given: Any) -> VolumeId:

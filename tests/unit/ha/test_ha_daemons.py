@@ -77,7 +77,7 @@ class FakeGuests:
 
 
 class Device:
-    """A watchdog's socket as the lab has it."""
+    """A watchdog socket like the lab's."""
 
     def __init__(self, path: Path) -> None:
         self.path, self.said = path, list[str]()
@@ -238,7 +238,7 @@ async def test_a_node_whose_system_disk_takes_no_writes_is_reset(world: World, m
         file = world.paths.state / disk_check.FILE
         while not file.is_dir():
             file.unlink(missing_ok=True)
-            with contextlib.suppress(FileExistsError):  # a check that was under way
+            with contextlib.suppress(FileExistsError):  # a running check has created the file again
                 file.mkdir()
         await until(lambda: "feed 0" in world.device.said)
 

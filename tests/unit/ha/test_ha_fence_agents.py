@@ -40,7 +40,7 @@ class Strip:
 
 @pytest.fixture
 async def strip(tmp_path: Path, monkeypatch: Patch) -> AsyncIterator[Strip]:
-    """The strip, and its agent where agents are looked for."""
+    """Yields the power strip, with its fence agent installed in the search path."""
     made = Strip()
     server = await lab_switch.serve(tmp_path, made.switch)
     agent = tmp_path / "fence_lab"
@@ -53,7 +53,7 @@ async def strip(tmp_path: Path, monkeypatch: Patch) -> AsyncIterator[Strip]:
 
 
 async def configured(tmp_path: Path, *devices: tuple[str, str, int]) -> MemoryStore:
-    """A store with devices: id, plug and level, all of node n3."""
+    """Returns a store with fence devices for node n3, given as id, plug and level."""
     store = MemoryStore("n1")
     strip = f"\tnode n3\n\tagent fence_lab\n\toptions ip={tmp_path}/power"
     text = "".join(f"device: {id}\n{strip},plug={plug}\n\tlevel {level}\n" for id, plug, level in devices)

@@ -43,7 +43,7 @@ def test_a_lease_needs_a_majority_and_runs_from_the_heartbeat_on() -> None:
 
 
 def certain(node: Liveness, other: str, now: float) -> float:
-    """Return in how many seconds a node knows that another one has been reset."""
+    """Return the seconds until a node can be sure that another one has been reset."""
     found = node.beat(now, idle=True).reports[other].certain
     assert found is not None
     return found
@@ -174,7 +174,7 @@ def test_a_quorum_device_that_answers_too_late_is_refused() -> None:
 
 
 def lost_node(seconds: float) -> tuple[Shown, list[Liveness]]:
-    """Return two members that last heard n3 so many seconds before second 100."""
+    """Return two members that last heard n3 ``seconds`` before time 100."""
     nodes = [start(name) for name in ("n1", "n2", "n3")]
     exchange(nodes, 100.0 - seconds)
     shown = Shown(

@@ -10,7 +10,7 @@ from kvorum.ha.rules import NodeAffinity, compile_rules
 
 
 def test_a_guest_whose_move_ended_before_its_node_died_belongs_to_the_target() -> None:
-    # The target is away, too, and may run the guest: nobody else may take it over yet.
+    # The target is offline too and may be running the guest, so no other node may take it over yet.
     status = ManagerStatus(
         {"vm:1": Status(State.MIGRATE, "n1", "1", "n2", seen=True)}, {"n1": NodeState.ONLINE}
     )

@@ -55,7 +55,7 @@ GUESTS = {
 
 
 class Api:
-    """A cluster's API on a store in memory, called as clients do."""
+    """Calls a cluster's API as clients do, on an in-memory store."""
 
     def __init__(self, store: MemoryStore, path: Path) -> None:
         self.store, services = store, Services()

@@ -17,7 +17,7 @@ NODES = ("n1", "n2", "n3")
 
 
 def lost(copies: Mapping[str, float] | None, constraints: Constraints | None = None) -> Decisions:
-    """Return what is decided once node n1 has certainly ended, which had the guest."""
+    """Return the decisions once the guest's node n1 is fenced."""
     status = ManagerStatus({"vm:1": Status(State.FENCE, "n1", seen=True)}, {"n1": NodeState.FENCE})
     nodes = {"n1": Node("n1", member=False, silent=True, fenced=True), "n2": Node("n2"), "n3": Node("n3")}
     resource = Resource("vm:1", node="n1", copies=copies)

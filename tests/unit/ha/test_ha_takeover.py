@@ -25,7 +25,7 @@ FROM, TO = "nodes/n1/qemu-server/100.conf", "nodes/n2/qemu-server/100.conf"
 
 
 async def taken_over(lock: str) -> list[Operation]:
-    """What is written for a guest with a lock when its node is certainly off."""
+    """Return the store operations for a locked guest whose node is fenced."""
     store = MemoryStore("n2")
     await store.write(FROM, f"memory: 64\n{f'lock: {lock}' if lock else ''}\n")
     record = ManagerStatus({"vm:100": Status(State.FENCE, "n1", seen=True)}, {"n1": NodeState.FENCE})

@@ -17,7 +17,7 @@ from kvorum.server import packages
 
 ASCII = st.characters(min_codepoint=32, max_codepoint=126)
 MOST = 0.5
-"""Some texts may fail: a pattern can't say that a range ends after its start."""
+"""The share of texts that may fail, because a pattern can't express that a range ends after its start."""
 WITHOUT_FORM = {
     "body", "header", "match-calendar", "match-field", "match-severity", "next-id", "secret", "since",
     "until",
@@ -28,7 +28,7 @@ TYPICAL = ("a1", "Some text", "100", "x-y_z.w")
 
 
 def text_schema(schema: dict[str, Any]) -> dict[str, Any] | None:
-    """The description of a parameter's text, or of each text in its list."""
+    """Returns the schema of a text parameter, or of the texts in a list parameter."""
     for part in schema.get("anyOf", [schema]):
         found = part.get("items", part)
         if found.get("type") == "string" and "enum" not in found and "const" not in found:
@@ -37,7 +37,7 @@ def text_schema(schema: dict[str, Any]) -> dict[str, Any] | None:
 
 
 def texts() -> Iterator[Any]:
-    """Each kind of text once, with a method that has it. The guests' settings have tests of their own."""
+    """Yields each kind of text once, with a method that uses it. Guest settings have their own tests."""
     seen = set()
     for method in packages.methods():
         if "/qemu" in method.path:
@@ -53,7 +53,7 @@ def texts() -> Iterator[Any]:
 
 
 def generated(schema: dict[str, Any]) -> list[str]:
-    """Some texts that the description allows."""
+    """Returns some texts that the schema allows."""
     shortest, longest = schema.get("minLength", 1), schema.get("maxLength", 4096)
     if "pattern" not in schema:
         return [text for text in TYPICAL if shortest <= len(text) <= longest]

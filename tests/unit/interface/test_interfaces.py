@@ -21,13 +21,13 @@ SOURCE = HERE.parents[2] / "src" / "kvorum"
 RELEASED = sorted(HERE.glob("released-*.json.xz"))
 VERBS = ("get", "put", "post", "delete")
 DEPTH = 3
-"""So many levels of a result's nested fields are listed."""
+"""The number of levels of nested result fields that are listed."""
 
 Interfaces = dict[str, Any]
 
 
 def present() -> Interfaces:
-    """The interfaces of this checkout, from its generated descriptions."""
+    """Returns the interfaces of this checkout, from its generated descriptions."""
     described = json.loads((SOURCE / "interface" / "openapi.json").read_text())
     commands = json.loads((SOURCE / "cli" / "commands.json").read_text())
     return {
@@ -46,7 +46,7 @@ def present() -> Interfaces:
 
 
 def parameters(method: dict[str, Any]) -> dict[str, dict[str, object]]:
-    """A method's parameters (path, query and body): whether required, and the allowed values."""
+    """Returns a method's path, query and body parameters: whether required, and the allowed values."""
     found = {
         one["name"]: {"required": one.get("required", False), "values": one.get("schema", {}).get("enum")}
         for one in method.get("parameters", [])
@@ -58,18 +58,18 @@ def parameters(method: dict[str, Any]) -> dict[str, dict[str, object]]:
 
 
 def result(method: dict[str, Any]) -> dict[str, str]:
-    """The names and types of the fields that a method answers with."""
+    """Returns the names and types of the fields in a method's answer."""
     return fields(schema_of(method["responses"].get("200", {})))
 
 
 def schema_of(part: dict[str, Any]) -> dict[str, Any]:
-    """The schema of a request's or an answer's first media type."""
+    """Returns the schema of the first media type of a request or an answer."""
     schema: dict[str, Any] = next(iter(part.get("content", {}).values()), {}).get("schema", {})
     return schema
 
 
 def fields(schema: dict[str, Any], prefix: str = "", depth: int = 0) -> dict[str, str]:
-    """A schema's fields with their types: ``a.b`` is a field in a field, ``[].a`` one of a list's rows."""
+    """Returns a schema's fields and types. ``a.b`` is a nested field, ``[].a`` a field of a list's rows."""
     found: dict[str, str] = {}
     for name, part in (schema.get("properties") or {}).items():
         found[prefix + name] = part.get("type") or "any"
@@ -81,7 +81,7 @@ def fields(schema: dict[str, Any], prefix: str = "", depth: int = 0) -> dict[str
 
 
 def lacking(old: Interfaces, new: Interfaces) -> Iterator[str]:
-    """What a program written against ``old`` misses in ``new``, a line each."""
+    """Yields one line for each part of ``old`` that is missing in ``new``."""
     for name, method in old["methods"].items():
         if name in new["methods"]:
             yield from (f"{name}: {what}" for what in lacking_in_method(method, new["methods"][name]))
@@ -100,7 +100,7 @@ def lacking(old: Interfaces, new: Interfaces) -> Iterator[str]:
 
 
 def lacking_in_method(old: dict[str, Any], new: dict[str, Any]) -> Iterator[str]:
-    """The same of one method."""
+    """Like ``lacking``, for one method."""
     for name, was in old["parameters"].items():
         now = new["parameters"].get(name)
         if now is None:
@@ -116,7 +116,7 @@ def lacking_in_method(old: dict[str, Any], new: dict[str, Any]) -> Iterator[str]
 
 
 def read(path: Path) -> Interfaces:
-    """A release's list."""
+    """Reads a release's list."""
     listed: Interfaces = json.loads(lzma.decompress(path.read_bytes()))
     return listed
 

@@ -63,7 +63,7 @@ FILES = {
 
 
 def configuration() -> str:
-    """A guest with every setting that has a simple value, booleans as people type them."""
+    """Returns a guest's configuration with every simple setting, and booleans as people type them."""
     parameters = known_methods()["PUT", "/nodes/{node}/qemu/{vmid}/config"]["parameters"]
     lines = [f"scsi0: {DISK},size=1M", "net0: virtio=BC:24:11:00:00:01,bridge=vmbr0", "tags: b,a"]
     for name in sorted(parameters.keys() & set(options.names()) - OF_THE_METHOD):
@@ -75,7 +75,7 @@ def configuration() -> str:
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def calls(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[tuple[Caller, Router]]:
-    """All packages' services on a store in memory that has one of everything."""
+    """Runs all packages' services on an in-memory store that has one object of each kind."""
     paths, store, services = Paths.under(tmp_path_factory.mktemp("node")), MemoryStore("n1"), Services()
     await ensure_node_files(store, paths, addresses=["127.0.0.1"])
     text = configuration()
@@ -98,7 +98,7 @@ async def calls(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[tuple
 
 
 def faults(value: Any, facts: Facts, where: str) -> Iterator[str]:
-    """What is not of the known type."""
+    """Yields the parts of a value that don't have the schema's type."""
     kind = facts.get("type")
     if value is None or kind in (None, "null", "any"):
         return

@@ -21,7 +21,7 @@ PATH = {"node": "n1", "vmid": "100", "storage": "local"}
 HERE = [method for method in packages.methods() if (method.verb, method.path) in known_methods()]
 BETWEEN_NODES = {"migration_type", "with-conntrack-state"}
 REFUSED = {
-    # Values that would be ignored silently, and matter.
+    # Values that are refused, because silently ignoring them would do harm.
     "POST /nodes/{node}/qemu": {"ha-managed"},
     "POST /nodes/{node}/qemu/{vmid}/status/start": BETWEEN_NODES,
 }
@@ -32,7 +32,7 @@ def name(method: Method) -> str:
 
 
 def refusals(method: Method) -> Iterator[tuple[str, str, str]]:
-    """Each documented parameter with a value that is refused, and the sentence."""
+    """Yields each documented parameter with a value that is refused, and the error message."""
     decoder = Decoder(method.parameters)
     path = {part: PATH.get(part, "x") for part in re.findall(r"\{(\w+)\}", method.path)}
     for parameter, facts in known_methods()[method.verb, method.path]["parameters"].items():
@@ -65,11 +65,11 @@ PLAIN = {
     "numa0": "cpus=0,memory=64,hostnodes=0",
     "usb0": "host=1-1",
 }
-"""What a setting needs beside one of its parts; for drives a volume."""
+"""The base value to which a setting's parts are added. For drives, this is a volume."""
 
 
 def settings() -> Iterator[tuple[str, str]]:
-    """Each documented setting of a guest with each value of it, and of its parts."""
+    """Yields each documented guest setting with each of its values and of its parts' values."""
     for parameter, facts in known_methods()["PUT", "/nodes/{node}/qemu/{vmid}/config"]["parameters"].items():
         key, parts = parameter.replace("[n]", "0"), facts.get("format")
         with contextlib.suppress(ValueError):

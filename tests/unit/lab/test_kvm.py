@@ -17,7 +17,7 @@ def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 async def node(root: Path, answer: accelerator.Accelerator, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """The root of a node that has found this, as its daemon keeps it."""
+    """Returns the root of a node whose daemon has stored this probe result."""
 
     async def probe(binary: str) -> accelerator.Accelerator:
         return answer

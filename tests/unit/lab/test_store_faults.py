@@ -13,7 +13,7 @@ SECONDS = 300.0
 
 
 class World:
-    """Judges each step by what a lab could do."""
+    """Checks that a lab could carry out each step."""
 
     def __init__(self):
         self.off, self.frozen, self.full, self.without_corosync = {}, {}, {}, {}

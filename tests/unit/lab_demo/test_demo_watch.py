@@ -15,7 +15,7 @@ DEADLINE_S = 30.0
 
 
 class Here:
-    """A lab of one machine, which is this one; sockets go to ``port`` of the loopback."""
+    """A lab whose only machine is the test host. Sockets connect to ``port`` on loopback."""
 
     def __init__(self, port: int = 0) -> None:
         self.port = port
@@ -44,7 +44,7 @@ class Here:
 
 
 def eventually(condition) -> None:
-    """Look until it holds; the watches run in threads that announce nothing."""
+    """Polls until the condition holds, because the watchers' threads send no notification."""
     end = time.monotonic() + DEADLINE_S
     while not condition():
         assert time.monotonic() < end, "not seen in time"

@@ -122,7 +122,7 @@ def test_a_database_that_vanished_from_memory_comes_back_from_disk(databases: Da
     databases.save()
     databases.file(GUEST, "100").unlink()
     at = minutes(0)[0]
-    databases.update(GUEST, "100", at, {"cpu": 0.5})  # finds it gone
+    databases.update(GUEST, "100", at, {"cpu": 0.5})  # notices that the file is gone
     databases.update(GUEST, "100", at + 60, {"cpu": 0.5})
     assert sum("cpu" in row for row in databases.rows(GUEST, "100", "hour", "AVERAGE")) >= 8
 

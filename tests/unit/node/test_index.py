@@ -21,7 +21,7 @@ ROUTER = Router(packages.methods())
 
 
 async def rows(path: str, *granted: str) -> dict[str, dict[str, object]]:
-    """The nodes' rows as somebody with just these rights sees them."""
+    """Returns the nodes' rows as a user with exactly these rights sees them."""
     store, services = MemoryStore("n1", Membership("lab", MEMBERS, quorate=True, version=1)), Services()
     await store.publish(record.KEY, msgspec.msgpack.encode(RECORD))
     services.add(ResourceRows, ResourceRows(store))

@@ -51,7 +51,7 @@ KNOWN = {
 ROOMS = ("kvorum.node", "kvorum.ha", "kvorum.storage", "kvorum.cluster", "kvorum.tasks")
 OURS = [m for m in packages.methods() if m.handler.__module__.startswith(ROOMS) and (m.verb, m.path) in KNOWN]
 ELSEWHERE = {
-    # What only this node keeps is told by this node; the known API has it on every node.
+    # Only this node has this data, so it answers. In the known API, every node has the data.
     ("GET", "/nodes/{node}/rrddata"),
     ("GET", "/nodes/{node}/qemu/{vmid}/rrddata"),
     ("GET", "/nodes/{node}/storage/{storage}/rrddata"),
@@ -60,7 +60,7 @@ ELSEWHERE = {
     ("GET", "/nodes/{node}/storage/{storage}/rrd"),
 }
 NEED_NOT = {("POST", "/cluster/config/join", name) for name in ("fingerprint", "password")}
-"""Asked for here only after the refusal has told it, so that an admin can compare; a token has both."""
+"""Optional here: the refusal shows the fingerprint for the admin to compare, and a token has both."""
 BEYOND = {
     ("POST", "/cluster/config/join"): {"token", "keep-guests", "renumber"},
     ("POST", "/cluster/config/nodes/{node}"): {"brought", "withdrawal"},
@@ -69,10 +69,13 @@ BEYOND = {
     ("POST", "/storage"): {"repository", "server-password"},
     ("PUT", "/storage/{storage}"): {"server-password"},
 }
-"""Parameters of ours, which no known client sends: a join by token, one with its guests, how long a change
-of the network may take to prove itself, HA's full status, restic's settings."""
+"""Kvorum's own parameters, which no known client sends.
+
+They are for a join by token or with guests, the time to confirm a network change, HA's full status, and
+restic's settings.
+"""
 ROOT_ALONE = re.compile(r"/cluster/config.*")
-"""The schema says this in prose."""
+"""The schema states this only in prose."""
 
 
 def name(method: Method) -> str:
@@ -80,7 +83,7 @@ def name(method: Method) -> str:
 
 
 def required(check: Any) -> Requirement:
-    """The schema's permission in our words."""
+    """Converts the schema's permission to a ``Requirement``."""
     kind, *rest = check
     if kind == "perm":
         path, names, *options = rest
@@ -154,14 +157,14 @@ QUERY = {
 ABSENT = re.compile(
     r".*(\{(id|sid|group|rule|iface|volume)\}|/included_volumes|/config/join|/import-metadata)"
 )
-"""Asking for what does not exist is refused with a sentence."""
+"""These ask for an object that does not exist, and get an error message."""
 NEEDS = re.compile(r".*/services.*|.*/(journal|syslog)|.*/rrd")
-"""What the machine of the tests may not have: a systemd to talk to, a journal, a history."""
+"""These need something that the test host may lack: systemd, a journal or a history."""
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def calls(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[tuple[Caller, Router]]:
-    """All packages' services on a store in memory, and who calls them."""
+    """Runs all packages' services on an in-memory store, and yields a caller and a router."""
     paths, store, services = Paths.under(tmp_path_factory.mktemp("node")), MemoryStore("n1"), Services()
     await ensure_node_files(store, paths, addresses=["127.0.0.1"])
     await store.write("nodes/n1/qemu-server/100.conf", "name: web\nmemory: 64\n")
@@ -194,7 +197,7 @@ async def test_the_answer_has_the_known_shape(method: Method, calls: tuple[Calle
 
 
 def compare(value: Any, known: dict[str, Any], where: str) -> None:
-    """Fail where a value is not of the known type, lacks a field, or has a foreign word."""
+    """Fails if a value has the wrong type, lacks a field, or is not one of the known values."""
     kind = known.get("type")
     if value is None or kind is None:
         return

@@ -58,7 +58,7 @@ def test_a_node_that_has_published_nothing_still_tells_the_quorum() -> None:
 
 
 class BesideOthers(MemoryStore):
-    """A store in which another node talks nonsense."""
+    """A store in which another node publishes garbage."""
 
     def published(self, key: str) -> Mapping[str, bytes]:
         return {**super().published(key), "n2": b"\xc1 no message of ours"}

@@ -19,11 +19,11 @@ OLD, NEW = "# old\n", "# new\n"
 
 
 class Dead(BaseException):
-    """The daemon is gone: nothing of what would come next is done either."""
+    """The daemon dies here, so no later step runs."""
 
 
 class World:
-    """A node with ifupdown2; ``reachability`` says who is reachable with what is loaded."""
+    """A node with ifupdown2. ``reachability`` returns which hosts answer with the loaded configuration."""
 
     def __init__(self, etc: Path) -> None:
         self.files = HostFiles(etc)
@@ -154,7 +154,7 @@ async def test_what_is_edited_while_it_is_applied_goes_on_waiting(world: World) 
 async def test_a_daemon_that_dies_at_any_step_leaves_the_old_or_the_new_wholly(
     world: World, reachable: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Died at each effect in turn; the next daemon ends it, and what it finds is no mixture."""
+    """The daemon dies at each effect in turn. The next daemon finishes with the old or the new file."""
     outcomes = []
     for step in range(40):
         world.files.remove("network/interfaces.before")
@@ -219,7 +219,7 @@ async def test_a_network_that_something_else_manages_is_left_alone(
 
 @pytest.fixture
 def ifreload(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str], str]:
-    """Makes a command of these shell lines."""
+    """Returns a function that creates a fake ifreload from shell lines."""
     monkeypatch.setattr(network_apply, "LOCKS", tmp_path / "locks")
     monkeypatch.setattr(network_apply, "LOOK_EACH_S", 0.01)
 

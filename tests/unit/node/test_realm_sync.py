@@ -90,7 +90,7 @@ async def test_rights_on_another_realm_change_no_job(world: World) -> None:
 
 
 class Runner:
-    """Takes the tasks."""
+    """Collects the tasks without running them."""
 
     def __init__(self) -> None:
         self.works: list[Work] = []

@@ -18,7 +18,7 @@ from kvorum.systemd import SystemdError, Unit
 
 
 class FakeSystemd:
-    """Knows cron, ssh and pvedaemon; notes what it is asked for."""
+    """Knows cron, ssh and pvedaemon, and records its requests."""
 
     def __init__(self) -> None:
         self.asked: list[str] = []

@@ -23,7 +23,7 @@ matcher: some
     [
         ("^a+$", "error", 60, ("mail-to-root",)),
         ("^b+$", "error", 60, ()),
-        ("(a+)+!", "error", 1, ("mail-to-root",)),  # takes longer than the universe is old
+        ("(a+)+!", "error", 1, ("mail-to-root",)),  # backtracks practically for ever
         ("(a+)+!", "info", 1, ()),  # the other rules still count
     ],
 )

@@ -89,7 +89,7 @@ class Node:
             await asyncio.gather(work, return_exceptions=True)
 
     async def settled(self, attempts: int | None = None) -> None:
-        """Wait until everything is delivered, or was tried so often."""
+        """Waits until every notification is delivered or was tried ``attempts`` times."""
         async with asyncio.timeout(20):
             while any(attempts is None or each.attempts < attempts for each in self.deliveries.waiting) or (
                 attempts is None and list(self.queue.iterdir())

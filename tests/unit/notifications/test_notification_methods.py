@@ -24,7 +24,7 @@ def b64(text: str) -> str:
 
 
 class Api:
-    """Calls methods with parameters as they arrive."""
+    """Calls methods with raw parameters."""
 
     def __init__(self) -> None:
         assert endpoints

@@ -69,7 +69,7 @@ def test_two_builders_make_a_root_once(tmp_path: Path, monkeypatch: pytest.Monke
 
     def bootstrap(beside: Path, *_: object) -> None:
         inside.set()
-        assert waits.wait(10)  # the second builder has come meanwhile
+        assert waits.wait(10)  # the second builder is waiting now
         made.append(beside)
         beside.mkdir()
 

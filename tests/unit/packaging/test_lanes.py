@@ -23,7 +23,7 @@ sys.exit(lanes.main(["tests/lab"], Path(sys.argv[2])))
 
 
 def run(place: Path, *shells: str) -> subprocess.Popen[str]:
-    """The three lanes, each a shell script in place of its pytest."""
+    """Starts the three lanes, each with a shell script instead of pytest."""
     argv = [sys.executable, "-c", _RUN, str(HERE), str(place), *shells]
     return subprocess.Popen(argv, stdout=subprocess.PIPE, text=True)
 
@@ -90,7 +90,7 @@ _FINE = {"tests/unit": "", "tests/lab": f"def test_own():\n    pass\n\n{_SHARED}
 
 
 def flaky(place: Path, folder: str, failures: int = 1, marker: str = "", name: str = "x") -> None:
-    """A file of tests in a tree of its own, one of which fails ``failures`` times before it passes."""
+    """Creates a test tree in which one test fails ``failures`` times before it passes."""
     for each in ("tests/unit", "tests/sim", "tests/ui", "tests/lab"):
         (place / each).mkdir(parents=True, exist_ok=True)
     (place / "pytest.ini").write_text("[pytest]\nmarkers = shared_lab: as in the real tree\n")
@@ -101,7 +101,7 @@ def flaky(place: Path, folder: str, failures: int = 1, marker: str = "", name: s
 
 
 def whole_run(place: Path) -> tuple[int, str]:
-    """All lanes with the real pytest over the tree in ``place``: the status and all that is said."""
+    """Runs all lanes with the real pytest on the tree in ``place``. Returns the status and the output."""
     code = (
         f"import sys; sys.path.insert(0, {str(HERE)!r}); import lanes; from pathlib import Path; "
         "sys.exit(lanes.main(['tests/unit', 'tests/sim', 'tests/ui', 'tests/lab'], Path('build').absolute()))"

@@ -18,12 +18,12 @@ def test_the_daemons_and_the_api_s_description_name_the_packages_version() -> No
 
 
 def test_it_is_later_than_the_released_one() -> None:
-    """Else `apt install` of the new package changes nothing on a server that has the old one."""
+    """Otherwise `apt install` of the new package does nothing on a server that has the old one."""
     lists = (REPOSITORY / "tests/unit/interface").glob("released-*.json.xz")
     released = [path.name.removeprefix("released-").removesuffix(".json.xz") for path in lists]
     assert released and all(numbers(one) < numbers(VERSION) for one in released)
 
 
 def numbers(version: str) -> tuple[int, ...]:
-    """A version, so that it compares as versions do."""
+    """Returns a version as a tuple of numbers, for comparisons."""
     return tuple(int(part) for part in version.split("."))

@@ -85,10 +85,10 @@ async def test_a_replica_is_started_and_its_test_vm_removed(
     for _ in range(2):
         failed = await tests.test("100-0", replication.log)
         assert not failed.ok and failed.text == "the VM stopped by itself"
-    [event] = told  # the second failure is no news
+    [event] = told  # the second failure is not reported again
     assert (event.type, event.data["vmid"], event.data["error"]) == ("replica-boot-test", 100, failed.text)
     assert "VM 100" in notification(event, 0, lambda name: None, {})[0].title
-    # The schedule begins a test by itself, and goes on telling of the last one meanwhile.
+    # The schedule starts a test, and the last result stays visible meanwhile.
     await replication.world.shared.write("replication.cfg", "local: 100-0\n\ttarget n2\n\tboot-test *:*:*\n")
     tests._write(Result(job="100-0", since=1.0))
     await tests._look()

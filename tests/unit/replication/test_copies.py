@@ -28,7 +28,7 @@ from kvorum.replication.target import Receiver
 
 
 class BothWays(Replication):
-    """The same job; node n1 can receive, too."""
+    """The same job, but node n1 can also receive."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -48,7 +48,7 @@ class BothWays(Replication):
         await Migration(parts, options, self.log).run()
 
     async def run_back(self) -> int:
-        """Turn the job round, and run it from n2 to n1; returns how many bytes were sent."""
+        """Reverses the job and runs it from n2 to n1. Returns the number of bytes sent."""
         node, root = self.world.nodes["n2"], self.world.root
         points = PointsInTime(node.manager, node.storages, root / "scratch2")
         sender = Sender(node.manager, node.storages, points, DirectPeers(self.at_source), root / "r4")
@@ -76,7 +76,7 @@ async def replication(tmp_path: Path) -> AsyncIterator[BothWays]:
 
 
 def bytes_of(node: Node, root: Path) -> list[list[int]]:
-    """The byte at the begin of each MiB of each disk of the guest."""
+    """Returns the first byte of each MiB of each of the guest's disks."""
     found = []
     for key in KEYS:
         volume = node.manager.registry.config(100).disks[key].volume
@@ -109,7 +109,7 @@ async def test_only_the_difference_goes_there_and_back(replication: BothWays, on
         await target.manager.need_running(100).monitor.execute("stop")
     now = [1] * 4 + [0] * 5 + ([7, 8] if online else [0, 0]) + [0] * 5
     assert bytes_of(target, root) == [now, now]
-    # What stayed behind is the replica of the other direction. A raw volume can't be one.
+    # The volumes left at the source become the reverse job's replica. A raw volume can't be one.
     kept = replication.at_source.replicas.read("100-0")
     assert kept is not None and set(kept.volumes) == {"scsi0"}
     left = [path.name for path in root.glob("local/images/100/*") if "replica" not in path.name]
@@ -171,7 +171,7 @@ async def test_a_migration_that_fails_leaves_the_guest_and_its_replica(replicati
     assert await replication.source.manager.need_running(100).refresh() == "running"
     newest = replication.replica().newest
     assert newest is not None and replication.holds() == [[1] * 4 + [0] * 12] * 2
-    # What the target got beyond its restore point is sent again, and is part of the next one.
+    # Data that the target got after its restore point is sent again, as part of the next one.
     await replication.write(9, at_mib=11)
     assert (await replication.run()).bytes == 2 * 2 * MIB
     assert replication.holds() == [[1] * 4 + [0] * 6 + [8, 9] + [0] * 4] * 2

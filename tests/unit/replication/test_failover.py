@@ -108,14 +108,14 @@ class LostNode:
         self.facts = ReplicaFacts(self.node.store)
 
     async def copies(self) -> Mapping[str, float] | None:
-        """What the HA manager knows of the guest's replicas."""
+        """Returns the HA manager's view of the guest's replicas."""
         await self.failovers._tell()
         file = self.node.store.read(config_path("n1", 100))
         assert file is not None
         return self.facts.copies(100, file)
 
     async def take_over(self, source: str = "n1", target: str = "n2") -> None:
-        """What the HA manager writes when the guest's node has certainly ended."""
+        """Writes the takeover, as the HA manager does after the guest's node is fenced."""
         file = self.node.store.read(config_path(source, 100))
         assert file is not None
         what = Takeover("vm:100", source, target, Lock.NONE, 1.0)
@@ -142,7 +142,7 @@ async def lost(tmp_path: Path) -> AsyncIterator[LostNode]:
 
 
 def reads(lost: LostNode, pattern: int, at_mib: int) -> bool:
-    """Whether all disks that the guest has on n2 hold this byte there."""
+    """Returns whether all of the guest's disks on n2 have this byte at this offset."""
     config, found = lost.node.manager.registry.config(100), []
     for key in KEYS:
         volume = config.disks[key].volume
@@ -171,7 +171,7 @@ async def test_the_guest_gets_the_replicas_disks_before_it_starts(lost: LostNode
     await lost.replication.write(7, at_mib=9)
     lost.replication.peers.gone_at = "complete"
     with pytest.raises(KvorumError):
-        await lost.replication.run()  # half a restore point
+        await lost.replication.run()  # leaves an incomplete restore point
     await lost.replication.source.manager.stop(100)
     await lost.copies()
     await lost.take_over()

@@ -57,7 +57,7 @@ class Writer:
         self.replication, self.written = replication, 0
 
     async def write_on(self) -> None:
-        """Write numbers until cancelled. While QEMU is gone, wait for the next one."""
+        """Write numbers until cancelled. If QEMU is gone, wait for its restart."""
         while True:
             try:
                 for key in KEYS:
@@ -76,12 +76,12 @@ class Writer:
 
 
 def byte(number: int) -> int:
-    """The byte that stands for a number on a disk."""
+    """Returns the byte that encodes a number on a disk."""
     return number % 250 + 2
 
 
 def number_of(slots: list[int], most: int) -> int:
-    """The last number that was written to a disk with this content."""
+    """Returns the last number that was written to a disk with this content."""
     for number in range(most, -1, -1):
         expected = [1] * 4 + [0] * 12
         for each in range(max(1, number - SLOTS + 1), number + 1):
@@ -92,7 +92,7 @@ def number_of(slots: list[int], most: int) -> int:
 
 
 class Faults:
-    """What can fail. Each method lets it fail at once, and returns what repairs it."""
+    """The possible faults. Each has a method that injects it at once."""
 
     def __init__(self, replication: Replication, chance: random.Random) -> None:
         self.it, self.chance = replication, chance
@@ -110,7 +110,7 @@ class Faults:
         """Nothing fails."""
 
     async def target_loses_power(self) -> None:
-        """The server of the volumes and the daemon are gone."""
+        """Kills the target's volume server and its daemon."""
         self.kill(f"{self.it.world.root}/r2/")
         node = self.it.world.nodes["n2"]
         with contextlib.suppress(KvorumError):
@@ -120,13 +120,13 @@ class Faults:
         self.peers.receiver = self.it.receiver
 
     async def target_hangs(self) -> None:
-        """The server of the volumes stands still for a while, or until it is killed."""
+        """Pauses the target's volume server for a while, then resumes or kills it."""
         self.kill(f"{self.it.world.root}/r2/", signal.SIGSTOP)
         await asyncio.sleep(self.chance.random())
         self.kill(f"{self.it.world.root}/r2/", self.chance.choice((signal.SIGCONT, signal.SIGKILL)))
 
     async def source_loses_power(self) -> None:
-        """The guest's QEMU and the connection to the target are gone."""
+        """Kills the guest's QEMU and the connection to the target."""
         self.kill(f"{self.it.world.root}/r1/")
         guest = self.it.source.manager.need_running(100)
         os.kill(guest.record.pid, signal.SIGKILL)
@@ -140,11 +140,11 @@ class Faults:
         self.kill(f"{self.it.world.root}/r1/")
 
     async def answer_gets_lost(self) -> None:
-        """The target does what it is told, but the source does not learn of it."""
+        """The target carries out a call, but the source gets no answer."""
         self.peers.lost_at = self.chance.choice(("begin", "open", "complete"))
 
     async def target_is_full(self) -> None:
-        """There is no room for new data. The guest's own disks have all their blocks."""
+        """Fills the file system. The guest's own disks are fully allocated, so only new data fails."""
         with (self.it.world.root / "local" / "ballast").open("wb") as file, contextlib.suppress(OSError):
             while True:
                 file.write(bytes(MIB))
@@ -223,7 +223,7 @@ async def test_no_fault_breaks_a_restore_point(replication: Replication) -> None
 
 
 def check(it: Replication, writer: Writer, safe: int) -> int:
-    """The newest restore point has both disks at one instant, and everything up to ``safe``."""
+    """Checks that the newest restore point is consistent across both disks and has all up to ``safe``."""
     first, second = (number_of(slots, writer.written + 1) for slots in it.holds())
     assert first - second in (0, 1), f"the disks stand at {first} and {second}"
     assert second >= safe, f"the newest restore point has {second}, but {safe} was safe"

@@ -105,7 +105,7 @@ async def test_replication_needs_the_right_for_the_guest(ctx: Context) -> None:
 
 
 class Sender:
-    """Makes restore points of nothing."""
+    """A fake sender that makes empty restore points."""
 
     def __init__(self) -> None:
         self.fails = ""
@@ -123,7 +123,7 @@ class Sender:
 
 
 class Receiver:
-    """Notes what is removed."""
+    """Records the removed replicas."""
 
     def __init__(self) -> None:
         self.removed: list[str] = []
@@ -175,7 +175,7 @@ async def test_the_runner_follows_jobs_and_guests(ctx: Context) -> None:
 
 @pytest.mark.parametrize("disabled", [False, True])
 async def test_a_run_that_began_before_a_request_does_not_answer_it(ctx: Context, disabled: bool) -> None:
-    """Its restore point lacks what the guest has written since, and a migration relies on that data."""
+    """That run's restore point lacks the guest's later writes, which a migration needs."""
     sender = Sender()
     runner = Runner(ctx.store, sender, Receiver(), SimpleNamespace())  # type: ignore[arg-type]
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
@@ -210,7 +210,7 @@ async def test_a_failed_job_runs_again_once_its_target_is_back(
     monkeypatch.setattr(store, "published", lambda key: answering if key == RECORD else {})
 
     async def runs() -> int:
-        """How often the job has run, after the node has looked for its targets."""
+        """Lets the runner check its targets, and returns the number of runs so far."""
         runner._look_for_targets()
         await asyncio.gather(*runner._runs.values())
         return sender.runs

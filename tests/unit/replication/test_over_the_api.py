@@ -46,7 +46,7 @@ async def test_a_run_finds_every_method_of_its_target(tmp_path: Path) -> None:
             services.get(GuestManager), storages, services.get(PointsInTime), services.get(Peers), paths.run
         )
         sent = []
-        for byte in (1, 2):  # all data, then what differs
+        for byte in (1, 2):  # first all data, then the difference
             command = ["qemu-io", "-f", "qcow2", "-c", f"write -P {byte} 0 {3 - byte}M", str(disk)]
             subprocess.run(command, check=True, capture_output=True)
             sent.append((await sender.run(jobs(store)["100-0"], Lines())).bytes)
@@ -55,7 +55,7 @@ async def test_a_run_finds_every_method_of_its_target(tmp_path: Path) -> None:
         replica = services.get(Receiver).replicas.read("100-0")
         assert replica is not None and replica.newest is not None
         assert replica.newest.config == "#Täst\nname: a\n" + f"scsi0: {volume},size=8M\n"
-        # Its restore points are listed, gone back to, and tried.
+        # List the restore points, roll back to one, and test one.
         ctx = Context(store, services, Identity("root@pam"), AccessAuthority(store))
         (row,) = await points.points(ctx, ReplicationId(id="100-0"))
         subprocess.run(["qemu-io", "-f", "qcow2", "-c", "write -P 9 0 3M", str(disk)], check=True)

@@ -83,7 +83,7 @@ async def go_back(replication: Replication, id: str) -> None:
 
 
 def byte(replication: Replication, key: str, at_mib: int, node: str = "n1", vmid: int = 100) -> int:
-    """A byte that a guest's disk has there."""
+    """Returns the byte at this offset of a guest's disk."""
     world = replication.world.nodes[node]
     volume = world.manager.registry.config(vmid).disks[key].volume
     assert volume is not None
@@ -108,9 +108,9 @@ async def test_a_guest_goes_back_and_nothing_else_is_lost(replication: Replicati
     assert replication.generation() != UUID, "the guest has to notice that it went back"
     assert replication.holds() == [[1] * 4 + [0] * 12] * 2
     _, before, _ = replication.replica().points
-    await go_back(replication, before.id)  # what was there before is a restore point, too
+    await go_back(replication, before.id)  # the state before the rollback is a restore point too
     assert [byte(replication, key, 2) for key in KEYS] == [7, 7]
-    # Its replication goes on, and the target has what the guest has.
+    # Replication continues, and the target matches the guest.
     await manager.start(100)
     await replication.write(8, at_mib=3)
     await replication.run()
@@ -123,7 +123,7 @@ async def test_a_connection_that_is_no_longer_needed_breaks_no_rollback(
     copy = rollbacks.copy
 
     async def late(*arguments: object, **values: object) -> int:
-        await replication.sender.close()  # as some time after the last run
+        await replication.sender.close()  # as happens some time after the last run
         return await copy(*arguments, **values)  # type: ignore[arg-type]
 
     manager = replication.source.manager

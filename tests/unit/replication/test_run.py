@@ -47,7 +47,7 @@ async def test_the_first_run_sends_all_data_and_the_next_only_the_difference(
     assert (await replication.run()).bytes == 2 * MIB
     assert replication.holds() == [[1] * 4 + [0] * 5 + [7] + [0] * 6] * 2
     assert len(replication.replica().points) == 1
-    # What QEMU recorded ends with it: the difference is found by hashes then.
+    # The dirty bitmaps end with QEMU, so the difference is then found by hashes.
     await replication.write(8, at_mib=0)
     await replication.source.manager.stop(100)
     assert (await replication.run()).bytes == 2 * MIB
@@ -158,7 +158,7 @@ async def test_a_guest_goes_on_from_its_newest_restore_point_when_its_node_is_lo
     await replication.write(7, at_mib=9)
     replication.peers.gone_at = "complete"
     with pytest.raises(KvorumError):
-        await replication.run()  # half a restore point
+        await replication.run()  # leaves an incomplete restore point
     await replication.source.manager.stop(100)
     target = replication.world.nodes["n2"]
     await replication.take_over()
@@ -182,7 +182,7 @@ async def test_a_guest_goes_on_from_its_newest_restore_point_when_its_node_is_lo
     request = Request(job="100-0", vmid=100, guest="", source="n1", disks=())
     for late in (replication.receiver.begin(request), replication.receiver.open("100-0")):
         with pytest.raises(KvorumError, match="now runs from this replica on node 'n2'"):
-            await late  # of the old node, which is back
+            await late  # a run of the old node, which is back
     await target.manager.start(100)
     await replication.receiver.remove("100-0")
     assert replication.replicas.read("100-0") is None
@@ -236,7 +236,7 @@ async def test_a_disk_that_grows_is_not_copied_whole(replication: Replication) -
 
 
 async def test_a_copy_has_all_data_in_order_and_no_more(replication: Replication) -> None:
-    """Chunks, pieces and threads end at other places than the ranges."""
+    """The boundaries of chunks, pieces and threads differ from those of the data ranges."""
     kind = replication.source.storages.get("local")
     volume = await kind.allocate(100, 13 * MIB, "raw")
     data = bytearray(random.Random(1).randbytes(13 * MIB))

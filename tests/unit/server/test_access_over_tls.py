@@ -12,7 +12,7 @@ from proxmoxer.core import ResourceException
 
 pytestmark = [
     pytest.mark.slow,
-    # proxmoxer says once for all that these are not to be shown; what other tests undo would undo that.
+    # proxmoxer disables these warnings once and globally, but other tests may reset that filter.
     pytest.mark.filterwarnings("ignore::urllib3.exceptions.InsecureRequestWarning"),
 ]
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 async def call(
     cluster: "Cluster", verb: str, path: str, headers: dict[str, str], /, **form: object
 ) -> object:
-    """A call of the API at n1; raises with the reason phrase when it is refused."""
+    """Calls the API of n1. Raises with the reason phrase if the call is refused."""
     url = f"{cluster.n1.url}/api2/json{path}"
     data = {name.replace("__", "-"): str(value) for name, value in form.items()}
     sent = {"params": data} if verb in ("GET", "DELETE") else {"data": data}
@@ -33,7 +33,7 @@ async def call(
 
 
 async def share_users(cluster: "Cluster") -> None:
-    """Copy what n1's store has to n2's: both are stores of their own here."""
+    """Copies the user files from n1's store to n2's, because the stores are separate here."""
     for path in ("user.cfg", "priv/token.cfg", "priv/shadow.cfg"):
         if (file := cluster.n1.store.read(path)) is not None:
             await cluster.n2.store.write(path, file.data)
@@ -111,7 +111,7 @@ async def test_proxmoxer_logs_in_with_a_second_factor_and_uses_a_token(cluster: 
 
 
 async def next_second() -> None:
-    """Tickets know whole seconds."""
+    """Waits for the next second, because tickets have a resolution of one second."""
     now = int(time.time())
     while int(time.time()) == now:
         await asyncio.sleep(0.01)

@@ -365,7 +365,7 @@ async def test_logins_and_tasks_stand_in_the_clusters_log(cluster: "Cluster") ->
 
     async with asyncio.timeout(10):
         while len(rows := await log("")) < 2:
-            await asyncio.sleep(0.02)  # what is published has no event here
+            await asyncio.sleep(0.02)  # published values send no event here
     newest, oldest = rows
     assert (newest["user"], newest["pri"], newest["node"]) == ("root@pam", 6, "n1")
     assert newest["msg"] == "successful auth for user 'root@pam'"
@@ -390,7 +390,7 @@ async def test_metrics_are_plain_text_for_who_may_see_them(cluster: "Cluster") -
 
 
 async def test_a_node_is_found_by_a_name_it_once_had(cluster: "Cluster") -> None:
-    """A task's id keeps the node's name of its time; who has that name now comes before who once had it."""
+    """A task's id keeps the node's old name. A node's current name wins over another's former name."""
     headers = await cluster.login()
     former = [{"old": old, "new": "n2", "time": 1, "by": "root@pam"} for old in ("n9", "n1")]
     for node in (cluster.n1, cluster.n2):

@@ -19,7 +19,7 @@ N1, N2 = (Member(f"n{n}", n, f"10.0.0.{n}", True) for n in (1, 2))
 
 
 def shake(client: ssl.SSLContext, shown: Pair, directory: Path) -> None:
-    """A handshake in memory, as node n2; raises as ssl does."""
+    """Runs an in-memory handshake with node n2 as the server. Raises the errors of ``ssl``."""
     (directory / "pair.pem").write_bytes(shown.certificate + shown.key)
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     server.load_cert_chain(directory / "pair.pem")
@@ -27,7 +27,7 @@ def shake(client: ssl.SSLContext, shown: Pair, directory: Path) -> None:
 
 
 def talk(client: ssl.SSLContext, server: ssl.SSLContext, name: str) -> None:
-    """A handshake in memory; raises as ssl does, the client's error first."""
+    """Runs an in-memory handshake. Raises the errors of ``ssl``, the client's first."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     ends = [
         client.wrap_bio(to_client, to_server, server_hostname=name),
@@ -48,7 +48,7 @@ def talk(client: ssl.SSLContext, server: ssl.SSLContext, name: str) -> None:
 
 @pytest.fixture
 async def store(tmp_path: Path) -> MemoryStore:
-    """n1's, with n2 beside it."""
+    """Returns n1's store, which also lists n2."""
     store = MemoryStore("n1", Membership("home", (N1, N2), True, 1))
     await ensure_node_files(store, Paths.under(tmp_path), addresses=["10.0.0.1"])
     await store.write("nodes/n2/pve-ssl.pem", signed(store).certificate)
@@ -56,7 +56,7 @@ async def store(tmp_path: Path) -> MemoryStore:
 
 
 def signed(store: MemoryStore) -> Pair:
-    """A certificate for n2 by the cluster's CA."""
+    """Returns a certificate for n2, signed by the cluster's CA."""
     files = store.read("pve-root-ca.pem"), store.read("priv/pve-root-ca.key")
     assert files[0] is not None and files[1] is not None
     now = datetime.datetime.now(datetime.UTC)
@@ -66,7 +66,7 @@ def signed(store: MemoryStore) -> Pair:
 async def test_who_comes_while_there_is_no_certificate_is_refused_in_tls(
     store: MemoryStore, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """As during a join, without a traceback."""
+    """This happens during a join, and must not log a traceback."""
     server = Certificates(store).listening()
     await store.transact([Delete("nodes/n1/pve-ssl.pem")])
     client = ssl.create_default_context()
@@ -87,7 +87,7 @@ async def test_a_listed_node_is_trusted_until_it_is_removed(store: MemoryStore, 
 async def test_what_the_ca_signed_and_nobody_listed_is_not_trusted(
     store: MemoryStore, tmp_path: Path
 ) -> None:
-    """Who took the CA's key along can still make no node."""
+    """A copy of the CA's key is not enough to pose as a node."""
     with pytest.raises(ssl.SSLCertVerificationError):
         shake(Certificates(store).client(), signed(store), tmp_path)
 
@@ -95,7 +95,7 @@ async def test_what_the_ca_signed_and_nobody_listed_is_not_trusted(
 async def test_who_knows_no_members_trusts_those_that_corosync_conf_lists(
     store: MemoryStore, tmp_path: Path
 ) -> None:
-    """A node whose Corosync was thrown out asks the others for their configuration, and no stranger."""
+    """A node whose Corosync was expelled fetches the configuration from the listed nodes only."""
     certificates, pair = Certificates(store), signed(store)
     await store.write("nodes/n2/pve-ssl.pem", pair.certificate)
     alone = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"}))

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 async def logged(cluster: Cluster, headers: dict[str, str]) -> str:
-    """A task of n2 that has ended."""
+    """Runs a task on n2 to its end, and returns its UPID."""
     async with cluster.client.post(f"{cluster.n1.url}/api2/json/nodes/n2/work", headers=headers) as answer:
         upid = str((await answer.json())["data"])
     await cluster.n2.services.get(TaskRunner).wait(upid, 5)

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.slow
 
 SOON_S = 4.0
-"""For four daemons that the fixture ends one after the other; two of them wait for the client."""
+"""Covers four daemons that the fixture stops in turn. Two of them wait for the client."""
 
 
 async def ask(cluster: "Cluster", path: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -35,7 +35,7 @@ async def ask(cluster: "Cluster", path: str) -> tuple[asyncio.StreamReader, asyn
 
 
 async def ending(cluster: "Cluster") -> float:
-    """End the daemons; the seconds that it took."""
+    """Stops the daemons and returns the seconds that this took."""
     await cluster.client.close()
     began = time.monotonic()
     await asyncio.wait_for(cluster.end(), 60)
@@ -68,7 +68,7 @@ async def test_an_open_event_stream_does_not_hold_the_daemon_up(cluster: "Cluste
 
 @pytest.mark.parametrize("node", ["n1", "n2"])
 async def test_a_followed_task_does_not_hold_the_daemon_up(cluster: "Cluster", node: str) -> None:
-    """Its log comes through pveproxy from pvedaemon, or from another node; neither ends by itself."""
+    """The log passes through pveproxy from pvedaemon or another node. Neither stream ends by itself."""
 
     async def run(log: TaskLog) -> None:
         log.line("it begins")

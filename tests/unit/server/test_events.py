@@ -26,7 +26,7 @@ class Stream:
         self.last = ""
 
     async def next(self) -> tuple[str, Any]:
-        """The next event's name and data; comments are passed over. At the stream's end ``("", None)``."""
+        """Returns the next event's name and data, or ``("", None)`` at the end. Skips comments."""
         name, data = "", ""
         async with asyncio.timeout(20):
             while line := (await self.answer.content.readline()).decode():
@@ -263,7 +263,7 @@ async def test_a_node_that_comes_is_told_to_all_and_its_figures_to_those_who_may
 
 async def test_one_user_has_so_many_streams(cluster: "Cluster", monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(endpoint, "MOST_OF_ONE", 2)
-    monkeypatch.setattr(endpoint, "KEEP_ALIVE_S", 0.1)  # a stream notices then that its client has gone
+    monkeypatch.setattr(endpoint, "KEEP_ALIVE_S", 0.1)  # a keep-alive reveals that the client has gone
     monkeypatch.setattr(endpoint, "ROOT", "nobody else")
     headers, url = await cluster.login(), f"{cluster.n1.url}/api2/events"
     async with listening(cluster, headers=headers):

@@ -44,7 +44,7 @@ async def connection(
 
 
 async def exchange(cluster: "Cluster", request: bytes) -> bytes:
-    """All that comes back for these bytes, to the end of the connection."""
+    """Sends these bytes and returns everything that arrives until the connection closes."""
     async with asyncio.timeout(20), connection(cluster) as (reader, writer):
         writer.write(request)
         return await reader.read()
@@ -55,7 +55,7 @@ async def exchange(cluster: "Cluster", request: bytes) -> bytes:
 
 @contextmanager
 def silent(cluster: "Cluster", full: bool) -> Iterator[None]:
-    """Something at node gone's address that takes connections and says nothing, or (full) takes none."""
+    """Listens at the address of node 'gone' and never answers. With ``full``, it accepts no connection."""
     with socket.socket() as server:
         server.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         server.bind(("127.0.0.3", cluster.port))
@@ -91,7 +91,7 @@ async def test_a_node_that_does_not_answer_is_596_with_its_name(
     cluster: "Cluster", monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(forward, "ANSWER_TIMEOUT_S", 0.5)
-    monkeypatch.setattr(liveness, "PATIENCE_S", 0.05)  # it is knocked at meanwhile, and answers that
+    monkeypatch.setattr(liveness, "PATIENCE_S", 0.05)  # the node answers liveness probes meanwhile
     headers = await cluster.login()
     async with cluster.client.get(f"{cluster.n1.url}/api2/json/nodes/n2/hang", headers=headers) as answer:
         assert (answer.status, "node 'n2'" in (answer.reason or "")) == (596, True)
@@ -121,7 +121,7 @@ async def test_of_two_credentials_both_daemons_read_the_same(cluster: "Cluster")
         assert (await exchange(cluster, request.encode())).split()[1] == status
 
 
-# Requests that are none
+# Malformed requests
 
 
 @pytest.mark.parametrize(
@@ -217,7 +217,7 @@ async def test_an_expired_ticket_is_401_and_a_fresh_one_of_the_same_key_is_not(c
                 assert answer.reason == "permission denied - invalid PVE ticket"
 
 
-# Sentences
+# Error messages
 
 
 @pytest.mark.parametrize(
@@ -240,13 +240,13 @@ async def test_a_sentence_cannot_add_headers_and_is_whole_in_the_body(cluster: "
         assert (await answer.json())["message"] == text + "\n"
 
 
-# Slow and many
+# Slow clients and many clients
 
 
 async def test_a_head_that_comes_drop_by_drop_is_not_waited_for(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Every drop comes well within any limit on silence: only a whole head counts."""
+    """Each fragment arrives within any idle timeout, so the deadline must apply to the whole header."""
     monkeypatch.setattr(listen, "KEEPALIVE_S", 1.0)
 
     async def handle(request: web.BaseRequest) -> web.StreamResponse:

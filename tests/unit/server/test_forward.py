@@ -30,4 +30,4 @@ async def test_a_node_that_knows_no_members_goes_by_its_configuration() -> None:
     store.set_membership(Membership("home", (Member("n2", 2, "10.9.0.2", True),), quorate=True, version=2))
     assert nodes.address("n2") == ("https://10.9.0.2:8006", "10.9.0.2")
     with pytest.raises(KvorumError, match="no such cluster node 'n1'"):
-        nodes.address("n1")  # who knows the members knows that it is none
+        nodes.address("n1")  # the member list takes precedence, and lacks n1

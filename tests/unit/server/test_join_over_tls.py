@@ -24,7 +24,7 @@ FORM = {"new_node_ip": "10.0.0.9", "apiversion": "1", "force": "0"}
 
 @pytest.fixture
 async def peer(cluster: Cluster) -> Cluster:
-    """n1 and n2 as a cluster that takes nodes in."""
+    """n1 and n2 as a cluster that accepts joins."""
     store = cluster.n1.store
     made = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "127.0.0.1"}))
     made = made.with_node(ConfiguredNode("n2", 2, 1, {0: "127.0.0.2"}))

@@ -17,7 +17,7 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class Listener:
-    """What a node does about knocks: ``answers`` at first, then ``then``."""
+    """A node that answers ``answers`` probes. Later probes raise ``then``, or hang if it is ``None``."""
 
     def __init__(self, answers: int = 0, then: Exception | None = None) -> None:
         self.answers, self.then, self.probes, self.at_once = answers, then, 0, 0

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 async def ask(port: int, request: bytes) -> bytes:
-    """The head of the answer to a request that comes line by line."""
+    """Sends a request line by line, and returns the answer's header."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     writer.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     for line in request.splitlines(keepends=True):

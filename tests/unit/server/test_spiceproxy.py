@@ -22,7 +22,7 @@ from kvorum.server.spice.request import Refused
 UNITS = Path(__file__).parents[3] / "packaging/units"
 SESSION = "0123456789abcdef"
 FORBIDDEN = 200
-"""A guest that nobody may look at (conftest.py)."""
+"""A guest that no user may access (see conftest.py)."""
 
 
 def test_the_viewers_file_names_this_proxy() -> None:
@@ -74,7 +74,7 @@ def test_another_proxys_sentence_is_one_line_of_text(body: bytes, sentence: str)
 
 
 class World:
-    """Both nodes' proxies on one port of their own addresses."""
+    """Both nodes' proxies, on the same port at different addresses."""
 
     def __init__(self, cluster: Any, port: int) -> None:
         self.cluster = cluster
@@ -88,7 +88,7 @@ class World:
         return await asyncio.open_connection(address, self.port)
 
     async def told(self, head: str, address: str = "127.0.0.1") -> str:
-        """What the proxy answers to a request that it does not grant."""
+        """Returns the proxy's answer to a request that it refuses."""
         reader, writer = await self.raw(address)
         writer.write(f"{head}\r\n\r\n".encode())
         async with asyncio.timeout(15):
@@ -99,7 +99,7 @@ class World:
     async def channel(
         self, ticket: str, address: str = "127.0.0.1"
     ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter, str]:
-        """Come to a guest as virt-viewer does; the connection and whose certificate was shown."""
+        """Connects to a guest as virt-viewer does. Returns the connection and the certificate's name."""
         reader, writer = await self.raw(address)
         name = f"{ticket}:61000"
         writer.write(
@@ -160,7 +160,7 @@ async def test_many_bytes_pass_unchanged(world: World) -> None:
 
 
 async def test_each_message_has_a_tls_record_of_its_own(world: World) -> None:
-    """spice-gtk overlooks the second message of a record until more comes."""
+    """spice-gtk misses the second message in a record until more data arrives."""
     reader, writer = await world.raw()
     writer.write(request.request(world.ticket("n1"), "n0"))
     context = ssl.create_default_context(cadata=world.cluster.ca)

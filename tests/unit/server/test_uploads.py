@@ -12,12 +12,12 @@ from aiohttp.streams import StreamReader
 MIB = 1 << 20
 LENGTH = 48 * MIB
 MOST_BUFFERED = 2 * MIB
-"""Bytes that all readers of both nodes may hold together; the file is 24 times as long."""
+"""The most bytes that the readers of both nodes may buffer together. The file is 24 times as large."""
 
 
 @pytest.fixture
 def buffered(monkeypatch: pytest.MonkeyPatch) -> list[int]:
-    """The most bytes that any one stream of this process has held (both nodes are in it)."""
+    """Tracks the most bytes that any one stream has buffered. Both nodes run in this process."""
     most = [0]
     plain = StreamReader.feed_data
 

@@ -28,7 +28,7 @@ async def pieces(data: bytes = DATA, fail: bool = False) -> AsyncIterator[bytes]
 
 
 def arriving(path: Path, algorithm: str | None = None) -> Arrival:
-    """An arrival whose notes lie beside the folder it comes into."""
+    """Returns an ``Arrival`` whose intent log is beside its target folder."""
     root = path.parent.with_name(f"{path.parent.name}.node")
     storages = Storages(MemoryStore("n1"), Paths.under(root))
     return Arrival(path, HalfMade(storages, root / "notes"), algorithm)
@@ -122,7 +122,7 @@ async def test_what_is_on_its_way_is_not_listed(tmp_path: Path) -> None:
 
 @pytest.fixture
 async def server() -> AsyncIterator[str]:
-    """A web server that offers ``/x.iso``, and ``/round``, which leads to itself."""
+    """A web server that serves ``/x.iso``, and ``/round``, which redirects to itself."""
 
     async def file(request: web.Request) -> web.Response:
         return web.Response(body=DATA, content_type="application/x-iso9660-image")

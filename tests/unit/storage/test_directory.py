@@ -172,7 +172,7 @@ async def test_only_a_backup_that_is_there_takes_notes(tmp_path: Path) -> None:
 async def test_names_that_are_told_are_on_the_disk(
     storage: DirectoryStorage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A folder's sync is what makes its names last: it has been synced with what it has now."""
+    """A name is durable only after its folder is synced, so each folder's last sync must cover its names."""
     synced: dict[Path, list[str]] = {}
     real = os.fsync
 

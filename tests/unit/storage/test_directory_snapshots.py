@@ -19,7 +19,7 @@ SIZE = 4 << 20
 
 @pytest.fixture
 def storage(tmp_path: Path) -> DirectoryStorage:
-    path = tmp_path / "with, a comma"  # which qemu-img's options must not trip over
+    path = tmp_path / "with, a comma"  # the comma must not break qemu-img's options
     return DirectoryStorage(StorageEntry("dir", "local", {"path": str(path), "content": "images"}))
 
 
@@ -162,7 +162,7 @@ async def test_a_base_goes_only_after_what_rests_on_it(storage: DirectoryStorage
 async def test_a_base_is_made_once_and_what_broke_off_is_done_again(storage: DirectoryStorage) -> None:
     volume = await storage.allocate(100, SIZE, "qcow2")
     base = await storage.make_base(volume)
-    storage.path(base).chmod(0o600)  # broken off between its two steps
+    storage.path(base).chmod(0o600)  # interrupted between its two steps
     assert await storage.make_base(volume) == base
     assert await storage.make_base(base) == base
     assert storage.path(base).stat().st_mode & 0o777 == 0o444

@@ -24,7 +24,7 @@ def killed_at_a_sync(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("killed_at_a_sync")
 def test_a_removal_that_is_broken_off_leaves_no_empty_folder(tmp_path: Path) -> None:
-    """Seen once in CI: the folder went after the sync, which takes milliseconds."""
+    """The folder must be removed before the sync, which takes milliseconds and may be interrupted."""
     disk = tmp_path / "images" / "100" / "vm-100-disk-0.raw"
     disk.parent.mkdir(parents=True)
     disk.touch()

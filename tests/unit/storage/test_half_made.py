@@ -28,7 +28,7 @@ pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-im
 
 
 class Node:
-    """A node whose all lies under a directory."""
+    """A node whose files are all under one directory."""
 
     def __init__(self, root: Path) -> None:
         self.root, paths = root, Paths.under(root)

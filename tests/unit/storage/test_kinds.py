@@ -31,7 +31,7 @@ Open = Callable[..., StorageKind]
 
 
 def mounted_here(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Mounts:
-    """Mounts of a stand-in, whose files this process accesses itself."""
+    """Returns mounts of a fake file server, whose files this process accesses directly."""
 
     async def call(request: worker.Call, **callbacks: Callable[[Any], None]) -> object:
         return await worker.carry_out(request, **callbacks)
@@ -43,7 +43,7 @@ def mounted_here(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Mounts:
 
 @pytest.fixture(params=sorted(name for name, kind in KINDS.items() if "images" in kind.holds))
 def open_kind(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Open:
-    """Opens the kind's storage with more settings; the same data each time."""
+    """Returns a function that opens the same storage of this kind with additional settings."""
     if request.param == "zfspool":
         fake_zfs.install(tmp_path / "zfs", monkeypatch, "tank")
         monkeypatch.setattr(zfspool, "KERNEL", tmp_path / "none")
@@ -279,7 +279,7 @@ def holds(kind: StorageKind, volume: VolumeId, byte: int) -> bool:
 
 @pytest.fixture(params=["snapshots", "copied_snapshots"])
 def with_snapshots(request: pytest.FixtureRequest, kind: StorageKind) -> str:
-    """A format whose snapshots the kind can make; or whose it can of small volumes."""
+    """Returns a format that this kind can snapshot, either always or for small volumes."""
     formats: frozenset[str] = getattr(kind.capabilities, request.param)
     if not formats:
         pytest.skip("it makes none of this sort")
@@ -373,7 +373,7 @@ async def test_what_a_snapshot_holds_is_read_while_the_disk_goes_on(
 
 @pytest.fixture(params=["raw", "qcow2"])
 def clonable(request: pytest.FixtureRequest, kind: StorageKind) -> str:
-    """Each format of which the kind makes linked clones."""
+    """Each format for which the kind supports linked clones."""
     if request.param not in kind.capabilities.clones:
         pytest.skip("it has none of this format, and says so")
     return str(request.param)

@@ -320,7 +320,7 @@ def test_storages_as_people_have_saved_them_are_read() -> None:
     assert config.get("short").path == "/mnt/pve/short"
 
 
-# What a server offers
+# Scanning a server
 
 
 def answering(output: str) -> mounts.Run:

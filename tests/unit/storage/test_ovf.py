@@ -118,7 +118,7 @@ def test_no_bytes_do_anything_else(data: bytes) -> None:
 @settings(suppress_health_check=[HealthCheck.too_slow])
 @given(st.data())
 def test_a_damaged_descriptor_is_read_or_refused(data: st.DataObject) -> None:
-    """Pieces cut out, doubled and replaced: an appliance with plain names, or a sentence."""
+    """Parts are cut out, doubled and replaced. The result is an appliance with plain names, or an error."""
     text = bytearray(envelope(*WHOLE))
     for _ in range(data.draw(st.integers(1, 4))):
         at = data.draw(st.integers(0, len(text)))

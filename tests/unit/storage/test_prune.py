@@ -28,7 +28,7 @@ def on(*days: str) -> list[Volume]:
 
 
 def kept(volumes: list[Volume], rules: str) -> list[str]:
-    """The moments of those that stay, as written in their names."""
+    """Returns the timestamps of the backups that are kept, as written in their names."""
     return [one.volid[29:48] for one in judge(volumes, parse(rules)) if one.mark == "keep"]
 
 

@@ -19,7 +19,7 @@ DAYS = ("2026_05_01", "2026_05_02", "2026_05_03")
 
 
 class Granted(Everything):
-    """Just what is named as ``PATH PRIVILEGE``."""
+    """Grants only the privileges that are given as ``PATH PRIVILEGE``."""
 
     def __init__(self, *granted: str) -> None:
         self._granted = granted

@@ -23,7 +23,7 @@ def pair(tmp_path: Path) -> tuple[Path, Path]:
 
 
 def answers(monkeypatch: pytest.MonkeyPatch, code: int = 0) -> list[int]:
-    """Have the kernel share blocks, or refuse it; returns the calls' numbers."""
+    """Fakes the reflink ioctl, which succeeds or fails with ``code``. Returns the list of its requests."""
     asked: list[int] = []
 
     def ioctl(target: int, number: int, source: int) -> int:

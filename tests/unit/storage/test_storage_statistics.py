@@ -17,7 +17,7 @@ from kvorum.store.memory import MemoryStore
 
 
 def config(tmp_path: Path) -> str:
-    """One storage that is there, one whose directory is missing, one of another node, one switched off."""
+    """Returns four storages: a working one, one without its directory, another node's, and a disabled one."""
     (tmp_path / "here").mkdir()
     return (
         f"dir: here\n\tpath {tmp_path}/here\n\tcontent images\n\tshared 1\n\n"

@@ -33,7 +33,7 @@ class Allow:
 
 
 class Keep:
-    """Keeps the work instead of beginning it."""
+    """Keeps a task's work instead of starting it."""
 
     work: Work | None = None
 
@@ -186,7 +186,7 @@ async def test_a_download_comes_in_as_a_task(world: World) -> None:
 async def test_an_image_that_reaches_beyond_its_storage_is_not_copied(
     world: World, tmp_path: Path, options: tuple[str, ...]
 ) -> None:
-    """Its content is a guest's, and what it names may be anybody's."""
+    """A guest controls the image's content, which may refer to any file."""
     secret = tmp_path / "secret"
     secret.write_bytes(b"the host's own".ljust(1 << 20, b"."))
     image = world.place / "images/100/vm-100-disk-0.qcow2"

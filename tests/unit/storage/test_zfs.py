@@ -16,7 +16,7 @@ OPTIONS = {"pool": "tank/vms", "content": "images", "blocksize": "16k"}
 
 @pytest.fixture
 def say(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A ``zfs`` that notes how it is called, and says and does what the file ``answer`` has (Python)."""
+    """Installs a ``zfs`` that logs its arguments and runs the Python code in the file ``answer``."""
     program = tmp_path / "zfs"
     program.write_text(
         f"#!{sys.executable} -ISs\nimport sys\nfrom pathlib import Path\nhere = Path({str(tmp_path)!r})\n"
@@ -117,7 +117,7 @@ async def test_a_volume_is_used_after_its_device_has_appeared(
 def test_a_link_to_the_device_of_another_volume_is_not_used(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """udev has not yet seen that the volume was renamed, and that another one has its number."""
+    """udev has not yet seen that the volume was renamed and that another one has its device number."""
     monkeypatch.setattr(zvols, "DEVICES", tmp_path)
     monkeypatch.setattr(zvols, "DEADLINE_S", 0.1)
     names = {"zd0": "tank/vm-101-disk-0"}

@@ -19,11 +19,11 @@ NAMES = ("n1", "n2", "n3")
 MEMBERS = tuple(Member(name, number, f"10.0.0.{number}", True) for number, name in enumerate(NAMES, 1))
 HERE = own(kvorum.__version__)
 RELEASED = {"version": "0.1.0", "cpu": 0.5}
-"""Of the record that 0.1.0 publishes; the rest is as unknown to the reader as ``cpu``."""
+"""Part of the record that 0.1.0 publishes. The reader ignores the other fields, as it does ``cpu``."""
 
 
 class Cluster(MemoryStore):
-    """The store as one node sees it, with what the others publish."""
+    """One node's store, with the records that the other nodes publish."""
 
     def __init__(self, node: str = "n1") -> None:
         super().__init__(node, Membership("lab", MEMBERS, quorate=True, version=1))
@@ -33,7 +33,7 @@ class Cluster(MemoryStore):
         return self.told if key == RECORD else super().published(key)
 
     def tell(self, node: str, **fields: object) -> None:
-        """Play the record of another node."""
+        """Publishes a record as another node."""
         self.told[node] = msgspec.msgpack.encode(fields)
 
     def switch_off(self, *nodes: str) -> None:
@@ -56,7 +56,7 @@ async def store() -> Cluster:
 
 
 def texts(store: Cluster) -> dict[str, Advertised]:
-    """The notes that there are."""
+    """Returns the stored notes, by node."""
     files = {node: store.read(note_path(node)) for node in NAMES}
     return {node: noted(file.text) for node, file in files.items() if file}
 
@@ -111,7 +111,7 @@ async def test_one_node_writes_for_all() -> None:
 
 
 async def test_a_node_that_has_left_gets_no_folder_again(store: Cluster) -> None:
-    """The removal is carried out between the look and the write."""
+    """The node is removed between the check and the write."""
     store.tell("n3", **RELEASED)
     transact = store.transact
 

@@ -105,7 +105,7 @@ async def test_a_client_resumes_and_its_watchers_see_each_change_once(paths: Pat
 
 
 def StoreClient_(paths: Paths):
-    """A client that is not started yet and is closed at the end."""
+    """A client that is not started yet, and is closed at the end."""
 
     class Later:
         async def __aenter__(self) -> StoreClient:

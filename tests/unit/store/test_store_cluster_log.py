@@ -19,7 +19,7 @@ from kvorum.store.replica_driver import VALUE_BYTES
 
 
 async def told(store: MemoryStore, log: ClusterLog) -> None:
-    """Let the log tell once what it has."""
+    """Runs the log until it has published its entries once."""
     before = store.published(KEY).get(store.node)
     running = asyncio.create_task(log.run())
     async with asyncio.timeout(5):
@@ -118,7 +118,7 @@ def test_a_file_that_can_not_be_read_leaves_nothing(tmp_path: Path, text: str) -
 
 
 def test_of_the_whole_clusters_log_a_node_takes_its_own_entries(tmp_path: Path) -> None:
-    """So does the first daemon after 0.1.0, from the copy of ``.clusterlog`` that the package makes."""
+    """The first daemon after 0.1.0 does this with the package's copy of ``.clusterlog``."""
     kept = tmp_path / "clusterlog.json"
     entry = {"uid": 5, "time": 1, "pri": 6, "tag": "pvedaemon", "pid": 1, "user": "root@pam", "msg": "x"}
     kept.write_text(json.dumps({"data": [{**entry, "node": "n2"}, {**entry, "node": "n1"}]}))

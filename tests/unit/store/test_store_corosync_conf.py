@@ -42,7 +42,7 @@ async def host(tmp_path: Path) -> AsyncIterator[ReplicaDriver]:
 async def face(
     host: ReplicaDriver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[Filesystem]:
-    """Node n1 of a cluster of two, both here, running ``MADE``."""
+    """The file system of node n1, in a cluster of two online nodes that run ``MADE``."""
     for name in ("invalidate_inode", "invalidate_entry"):
         monkeypatch.setattr(pyfuse3, name, lambda *_: None)
     running = tmp_path / "corosync.conf"
@@ -62,7 +62,7 @@ async def face(
 
 
 async def written(face: Filesystem, name: bytes, text: str) -> None:
-    """What an editor does; raises at the close, as it sees it."""
+    """Writes a file as an editor does. A refusal is raised at the close."""
     if face._tree.read(name.decode()) is None:
         info, _ = await face.create(ROOT, name, 0o640, os.O_RDWR, CTX)  # type: ignore[arg-type]
     else:
@@ -126,7 +126,7 @@ async def test_an_editor_that_moves_files_into_place_is_judged_alike(
 async def test_an_editor_that_moved_the_old_one_away_is_judged_by_what_runs(
     face: Filesystem, host: ReplicaDriver
 ) -> None:
-    """vim's way with backups: away, anew, and back when that failed."""
+    """vim renames the file to a backup, writes a new one, and renames the backup back if that fails."""
     await face.rename(ROOT, b"corosync.conf", ROOT, b"corosync.conf~", 0, CTX)  # type: ignore[arg-type]
     with pytest.raises(pyfuse3.FUSEError):
         await written(face, b"corosync.conf", MADE.with_votes("n1", 2).text)
@@ -177,7 +177,7 @@ async def test_a_refusal_is_over_with_the_next_version_in_force_whoever_made_it(
 async def test_what_corosync_refused_is_told_while_the_former_text_is_in_force_again(
     face: Filesystem, host: ReplicaDriver
 ) -> None:
-    """Version 2 was refused, and its place taken by version 3 with the text of version 1."""
+    """Version 2 was refused and replaced by version 3, which has the text of version 1."""
     given_back = MADE.with_version(3).text.encode()
     await host.transact([Write("corosync.conf", given_back)], (), "pvedaemon", 5)
     host.publish(REFUSED, b"corosync refused version 2", 3600.0)

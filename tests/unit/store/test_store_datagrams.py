@@ -18,7 +18,7 @@ LOOPBACK = "127.0.0.1"
 
 
 class Ear:
-    """A node's socket and what it heard."""
+    """A node's socket and the datagrams that it has received."""
 
     def __init__(self, nodeid: int) -> None:
         self.heard: asyncio.Queue[tuple[int, bytes]] = asyncio.Queue()
@@ -47,7 +47,7 @@ def introduce(one: Ear, two: Ear) -> None:
 
 
 def to(reaches: DatagramTransport) -> socket.socket:
-    """A stranger's socket that sends to this node."""
+    """Returns a non-member's socket that sends to this node."""
     stranger = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     reach = msgspec.msgpack.decode(reaches.reach(), type=PeerAddress)
     stranger.connect((reach.address, reach.port))
@@ -105,7 +105,7 @@ def test_a_datagram_that_was_changed_on_its_way_is_dropped(harm: Callable[[bytes
 def test_who_knows_an_earlier_rings_key_is_not_heard() -> None:
     async def main() -> None:
         async with two_nodes() as (one, two):
-            two.reaches.reach()  # a new ring, of which the first was told nothing
+            two.reaches.reach()  # a new ring, which the first node does not know
             one.reaches.say((2,), b"of before")
             introduce(one, two)
             one.reaches.say((2,), b"of now")
@@ -152,7 +152,7 @@ def test_a_node_that_can_not_listen_tells_no_reach() -> None:
     async def main() -> None:
         reaches = DatagramTransport(1, lambda *_: None)
         with pytest.raises(OSError):
-            reaches.open("198.18.255.254", 0)  # not ours
+            reaches.open("198.18.255.254", 0)  # not a local address
         assert reaches.reach() == b""
         reaches.say((2,), b"nothing happens")
         reaches.close()

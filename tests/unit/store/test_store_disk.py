@@ -108,7 +108,7 @@ async def test_memory_is_given_back_once_after_each_pause(
 async def test_memory_is_given_back_also_when_a_full_batch_ended_the_burst(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The pause of its first record still runs then, and nothing comes after it."""
+    """The pause after the burst's first record is still running then, and no record follows."""
     path, given, loop = tmp_path / "config.db", asyncio.Event(), asyncio.get_running_loop()
     load(path)
     monkeypatch.setattr(checkpointer, "PAUSE_SECONDS", 30)

@@ -27,7 +27,7 @@ WHO = Mock(spec=pyfuse3.RequestContext, uid=0, gid=0, pid=1, umask=0)
 async def test_what_a_close_could_not_write_is_not_written_after_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: KvorumError, number: int
 ) -> None:
-    """The kernel asks twice at a close: ``flush``, which answers the program, and then ``release``."""
+    """A close causes two requests: ``flush``, whose result the program gets, and then ``release``."""
     forgotten = threading.Event()
     monkeypatch.setattr(pyfuse3, "invalidate_entry", lambda parent, name: forgotten.set())
     paths = Paths.under(tmp_path)
@@ -62,7 +62,7 @@ async def test_what_a_close_could_not_write_is_not_written_after_it(
 async def test_a_later_close_of_the_same_file_writes_what_an_earlier_one_could_not(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """``{ a; b; } > f``: no hole is where a's lines belong."""
+    """After ``{ a; b; } > f``, the file must not have a hole in place of a's lines."""
     async with running_store(Paths.under(tmp_path), node="n1", fuse=False, corosync=False) as host:
         await host.transact((), (), "test", 20)
         filesystem = Filesystem(host, MembershipSource(None, "n1"), lambda: None)

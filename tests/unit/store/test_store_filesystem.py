@@ -31,7 +31,7 @@ ROOT: Any = pyfuse3.ROOT_INODE
 
 @dataclass
 class Gate:
-    """Holds changes back until it is opened, as a group that takes its time; or refuses the next one."""
+    """Delays changes until it is opened, like a slow group, or refuses the next one."""
 
     host: ReplicaDriver
     open: asyncio.Event = field(default_factory=asyncio.Event)
@@ -73,7 +73,7 @@ async def face(host: ReplicaDriver, gate: Gate, monkeypatch: pytest.MonkeyPatch)
 
 
 async def created(face: Filesystem, content: bytes) -> Any:
-    """A handle of a new file ``f`` with something written."""
+    """Creates the file ``f``, writes to it, and returns its handle."""
     info, _ = await face.create(ROOT, b"f", 0o640, os.O_RDWR, CTX)  # type: ignore[arg-type]
     await face.write(info.fh, 0, content)
     return info.fh
@@ -183,14 +183,14 @@ async def test_to_take_a_lock_is_one_message_in_the_group(
 
 @dataclass
 class Kernel:
-    """What the kernel is told."""
+    """Records the invalidations that are sent to the kernel."""
 
     face: Filesystem
     entries: list[bytes] = field(default_factory=list)
     inodes: list[int] = field(default_factory=list)
 
     async def told(self) -> list[bytes]:
-        """The names it is told to forget so far."""
+        """Returns the names that were invalidated so far."""
         loop, done = asyncio.get_running_loop(), asyncio.Event()
         self.face._cache._invalidation.put(lambda: loop.call_soon_threadsafe(done.set) and None)
         await asyncio.wait_for(done.wait(), 10)
@@ -207,7 +207,7 @@ def kernel(face: Filesystem, gate: Gate, monkeypatch: pytest.MonkeyPatch) -> Ker
 
 
 async def known(face: Filesystem, host: ReplicaDriver, *names: bytes) -> list[int]:
-    """Files that the kernel has looked up."""
+    """Creates files, looks them up as the kernel does, and returns their inodes."""
     await host.transact([Write(name.decode(), name) for name in names], (), "", 5)
     return [(await face.lookup(ROOT, name, CTX)).st_ino for name in names]  # type: ignore[arg-type]
 
@@ -304,7 +304,7 @@ async def test_a_directory_that_is_gone_since_opendir_is_listed_no_more(
 ) -> None:
     gate.open.set()
     await host.transact([MakeDirectory("d"), MakeDirectory("stays")], (), "", 5)
-    face._attributes.of("d")  # the first look gives it its inode
+    face._attributes.of("d")  # the first lookup assigns its inode
     assert face._attributes.of("d") is face._attributes.of("d"), (
         "kept: the kernel asks before each change in it"
     )
@@ -314,14 +314,14 @@ async def test_a_directory_that_is_gone_since_opendir_is_listed_no_more(
 
 
 async def emptied(face: Filesystem, host: ReplicaDriver, kernel: Kernel) -> tuple[int, Any]:
-    """A file that was there and is opened to be written anew; the kernel has heard of all before."""
+    """Opens an existing file with O_TRUNC, with no invalidation pending. Returns inode and handle."""
     (inode,) = await known(face, host, b"f")
     info = await face.open(inode, os.O_WRONLY | os.O_TRUNC, CTX)  # type: ignore[arg-type]
     return inode, info.fh
 
 
 async def heard_at_close(face: Filesystem, kernel: Kernel, fh: Any) -> list[int]:
-    """Close a copy of the handle; the inodes that the kernel was told of so far."""
+    """Closes a copy of the handle, and returns the inodes that were invalidated so far."""
     await face.flush(fh)
     await kernel.told()
     return kernel.inodes
@@ -330,7 +330,7 @@ async def heard_at_close(face: Filesystem, kernel: Kernel, fh: Any) -> list[int]
 async def test_the_kernel_is_not_told_of_what_it_was_given_to_write(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
-    """It has the content, and at a write drops the attributes by itself."""
+    """The kernel has the content, and drops the attributes itself on a write."""
     info, _ = await face.create(ROOT, b"new", 0o640, os.O_WRONLY, CTX)  # type: ignore[arg-type]
     await face.write(info.fh, 0, b"new")
     await face.flush(info.fh)
@@ -381,7 +381,7 @@ async def test_the_kernel_is_told_of_what_it_may_have_cached_before_the_commit(
 async def test_the_kernel_is_told_of_a_file_that_was_open_when_another_emptied_it(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
-    """Who reads on gets the old content, into pages that nobody wrote."""
+    """The earlier reader still gets the old content, which fills pages that were not written."""
     (inode,) = await known(face, host, b"f")
     await face.open(inode, os.O_RDONLY, CTX)  # type: ignore[arg-type]
     info = await face.open(inode, os.O_WRONLY | os.O_TRUNC, CTX)  # type: ignore[arg-type]
@@ -401,7 +401,7 @@ async def test_the_kernel_is_told_of_a_file_that_was_emptied_and_not_written(
 async def test_the_kernel_is_told_of_what_may_be_written_by_a_map(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
-    """Attributes that were asked for meanwhile may then come after it dropped them."""
+    """Attributes that were requested meanwhile may arrive after the kernel has dropped its copy."""
     fh = await created(face, b"new")
     assert await heard_at_close(face, kernel, fh) == [face._inodes.known("f")]
 
@@ -409,7 +409,7 @@ async def test_the_kernel_is_told_of_what_may_be_written_by_a_map(
 async def test_the_kernel_is_told_of_what_was_not_emptied(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
-    """Its pages may be of an earlier content, of which it is about to be told."""
+    """The kernel's pages may hold older content whose invalidation is still on its way."""
     (inode,) = await known(face, host, b"f")
     info = await face.open(inode, os.O_WRONLY, CTX)  # type: ignore[arg-type]
     await face.write(info.fh, 0, b"n")
@@ -431,7 +431,7 @@ async def test_the_kernel_is_told_of_a_change_from_elsewhere_to_what_is_written_
 async def test_the_kernel_is_told_of_a_second_commit_of_an_open_file(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
-    """After the first one another node's change may lie between what it has and what is written on top."""
+    """After the first commit, another node may change the file, so the kernel's copy may be stale."""
     inode, fh = await emptied(face, host, kernel)
     await face.write(fh, 0, b"new")
     await face.fsync(fh, False)
@@ -444,7 +444,7 @@ async def test_the_kernel_is_told_of_a_second_commit_of_an_open_file(
 async def test_a_file_changed_elsewhere_and_renamed_before_the_kernel_hears_is_not_the_old_one(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
-    """The kernel moves the name that it has, which leads to what the file was."""
+    """The kernel moves its cached entry, which still points to the old file."""
     await known(face, host, b"f")
     await host.transact([Write("f", b"elsewhere")], (), "", 5)
     await face.rename(ROOT, b"f", ROOT, b"g", 0, CTX)  # type: ignore[arg-type]
@@ -455,7 +455,7 @@ async def test_a_file_changed_elsewhere_and_renamed_before_the_kernel_hears_is_n
 async def slow_kernel(
     face: Filesystem, kernel: Kernel, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[threading.Event]:
-    """It takes no notification until this is set, and all would wait for it."""
+    """Blocks invalidations until the event is set, and makes all callers wait for them."""
     let = threading.Event()
     for name in ("invalidate_inode", "invalidate_entry"):
         monkeypatch.setattr(pyfuse3, name, lambda *_: let.wait(10) and None)
@@ -468,7 +468,7 @@ async def slow_kernel(
 async def test_a_change_is_not_done_before_the_kernel_here_has_heard_of_it(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel, slow_kernel: threading.Event
 ) -> None:
-    """Else who reads it right after another node was told that it is done gets the old one."""
+    """Otherwise a read here could return old content after another node has reported the change as done."""
     await known(face, host, b"f")
     change = asyncio.create_task(host.transact([Write("f", b"new")], (), "", 5))
     while (file := host.tree.read("f")) is None or file.data != b"new":
@@ -482,7 +482,7 @@ async def test_a_change_is_not_done_before_the_kernel_here_has_heard_of_it(
 async def test_a_change_does_not_wait_for_the_kernel_while_it_may_wait_for_us(
     face: Filesystem, gate: Gate, host: ReplicaDriver, kernel: Kernel, slow_kernel: threading.Event
 ) -> None:
-    """It holds a directory while a name in it is made or removed, which waits for all nodes."""
+    """The kernel locks a directory during a create or remove, and that request waits for all nodes."""
     await known(face, host, b"f", b"g")
     gate.open.clear()
     removing = asyncio.create_task(face.unlink(ROOT, b"g", CTX))  # type: ignore[arg-type]
@@ -496,7 +496,7 @@ async def test_a_change_does_not_wait_for_the_kernel_while_it_may_wait_for_us(
 async def test_a_change_waits_for_the_kernel_also_while_a_file_beside_it_is_written(
     face: Filesystem, gate: Gate, host: ReplicaDriver, kernel: Kernel, slow_kernel: threading.Event
 ) -> None:
-    """Which holds no directory."""
+    """A write locks no directory."""
     _, beside = await known(face, host, b"f", b"g")
     info = await face.open(beside, os.O_WRONLY | os.O_TRUNC, CTX)  # type: ignore[arg-type]
     await face.write(info.fh, 0, b"n")
@@ -517,7 +517,7 @@ async def test_a_change_waits_for_the_kernel_also_while_a_file_beside_it_is_writ
 async def test_a_change_waits_no_longer_once_a_request_holds_the_directory(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel, slow_kernel: threading.Event
 ) -> None:
-    """It waits for this disk too, which would wait for the kernel, and that for the request."""
+    """Otherwise it deadlocks: the request waits for the change, which waits for the directory's lock."""
     await known(face, host, b"f", b"g")
     change = asyncio.create_task(ReplicaDriver.transact(host, [Delete("f")], (), "", 5))
     while host.tree.read("f") is not None:

@@ -26,7 +26,7 @@ async def _turns(count: int = 3) -> None:
 
 
 class Readers:
-    """Workers that read one byte at a time, until they are told of the end."""
+    """Workers that read one byte at a time until they are stopped."""
 
     def __init__(self, fd: int, count: int = 1) -> None:
         self.fd = fd
@@ -49,7 +49,7 @@ class Readers:
             await self.answer()
 
     async def answer(self) -> None:
-        """What a handler awaits."""
+        """Stands for the work that a handler awaits."""
 
     async def until(self, count: int) -> None:
         while len(self.read) < count:
@@ -62,7 +62,7 @@ class Readers:
 
 
 class Busy(Readers):
-    """Whose answers wait until the test lets them go."""
+    """Workers whose answers wait until the test releases them."""
 
     def __init__(self, fd: int, count: int = 1) -> None:
         super().__init__(fd, count)
@@ -76,14 +76,14 @@ async def test_a_request_is_read_in_the_turn_of_the_loop_that_tells_of_it(pipe: 
     readers = Readers(pipe[0])
     await _turns()
     os.write(pipe[1], b"1")
-    await _turns(2)  # the second one comes after what the first one was told
+    await _turns(2)  # the second turn runs after the first turn's callbacks
     assert readers.read == [b"1"]
     await readers.close()
 
 
 @pytest.mark.parametrize("count", [1, 3])
 async def test_nobody_is_resumed_for_a_request_that_was_read(pipe: tuple[int, int], count: int) -> None:
-    """One who reads when nothing is there blocks the loop, and with it the whole store."""
+    """A read without a waiting request blocks the loop, and with it the whole store."""
     readers = Readers(pipe[0], count)
     for pause in range(200):
         os.write(pipe[1], b"x")

@@ -34,7 +34,7 @@ class Votes:
 
 
 class World:
-    """A group that is whole with its vote, and what it told since, in order."""
+    """A complete group that has the QDevice's vote. Records its later events in order."""
 
     def __init__(self, settled: Path | None = None) -> None:
         self.told: list[Ballot | MembersChanged] = []
@@ -84,13 +84,13 @@ class World:
         self.group._said(quorate, ring, ())
 
     def waits(self) -> bool:
-        """Whether the vote counts only after the full time."""
+        """Returns whether the vote counts only after the full settling time."""
         timer = self.group._settling
         return timer is not None and not timer.cancelled() and timer.when() > loop_time() + 30
 
     @property
     def ballots(self) -> list[tuple[int, bool]]:
-        """What was told of the QDevice's vote, and whether it counts."""
+        """Returns each reported QDevice vote, and whether it counts."""
         return [(told.qdevice, told.settled) for told in self.told if isinstance(told, Ballot)]
 
 
@@ -172,14 +172,14 @@ async def test_who_is_refused_tells_it_and_waits_for_nothing(world: World) -> No
 
 
 async def test_a_change_within_the_ring_waits(world: World) -> None:
-    """Corosync says nothing of it: the other node's store left, and both nodes are in the ring."""
+    """Corosync reports no vote then: the other node's store has left, but both nodes are in the ring."""
     world.members(ALONE)
     world.group._count()
     assert world.waits() and world.ballots == []
 
 
 async def test_a_vote_that_changes_no_quorum_is_seen_with_the_next_message(world: World) -> None:
-    """votequorum says nothing then; unknown, it would not carry the survivor of the next death."""
+    """votequorum sends no event then. But the survivor of the next failure needs to know of that vote."""
     world.votes.cast = False
     world.group._counted_at -= 10
     world.group._delivered(2, 200, b"")

@@ -40,7 +40,7 @@ def test_after_a_commit_the_next_write_begins_from_the_file_as_it_is_then() -> N
 
 
 def test_a_write_during_a_commit_keeps_what_is_being_committed() -> None:
-    """A second process writes through its copy of the handle while the first one's close is on its way."""
+    """A second process writes through its copy of the handle while the first one's close is in progress."""
     handle = Handle(2)
     handle.write(0, b"first", b"old")
     handle.written, handle.committing = False, True

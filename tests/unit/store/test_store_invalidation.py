@@ -41,7 +41,7 @@ async def test_a_pause_of_the_whole_machine_is_no_stall(monkeypatch: pytest.Monk
 
     queue.put(notify)
     assert begun.wait(5)
-    time.sleep(0.5)  # neither the loop nor, as it were, the kernel runs
+    time.sleep(0.5)  # simulates a pause of both the loop and the kernel
     await asyncio.sleep(0)
     release.set()
     told = asyncio.Event()
@@ -103,7 +103,7 @@ async def test_a_notification_costs_the_event_loop_no_condition_variable(
 
 
 class Holding:
-    """A notification that the kernel takes when it is let."""
+    """A notification that blocks in the kernel until the test releases it."""
 
     def __init__(self) -> None:
         self.inside, self.let = threading.Event(), threading.Event()
@@ -115,7 +115,7 @@ class Holding:
 
 @pytest.fixture
 async def patient(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Invalidation]:
-    """One for which others wait until the kernel has taken all."""
+    """An ``Invalidation`` whose callers wait until the kernel has taken every notification."""
     monkeypatch.setattr(invalidation, "WAIT_SECONDS", 30)
     it = Invalidation(lambda: None)
     yield it
@@ -124,7 +124,7 @@ async def patient(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Invalidation
 
 @pytest.fixture
 def hanging() -> Iterator[Holding]:
-    """A notification that hangs to the end of the test."""
+    """A notification that hangs until the end of the test."""
     it = Holding()
     yield it
     it.let.set()
@@ -182,7 +182,7 @@ async def test_nobody_waits_for_what_is_behind_one_that_need_not_be_awaited(pati
 
 
 async def until_taken(queue: Invalidation, count: int) -> None:
-    """Let the thread go on until the kernel took so many."""
+    """Waits until the kernel has taken ``count`` notifications."""
     async with asyncio.timeout(5):
         while queue._taken < count:
             await asyncio.sleep(0)
@@ -212,13 +212,13 @@ async def test_nobody_waits_for_what_is_closed(patient: Invalidation, hanging: H
 
 
 async def test_who_comes_later_is_not_called_before_who_waits(patient: Invalidation) -> None:
-    """Also where the kernel was told, and the loop was not yet woken for the first."""
+    """This also holds if the kernel was notified but the loop has not yet woken for the first caller."""
     notify, called = Holding(), []
     patient.put(notify)
     patient.when_told(lambda: called.append("first"))
     notify.let.set()
     deadline = time.monotonic() + 5
-    while not patient._taken:  # the loop stands still meanwhile
+    while not patient._taken:  # the loop is blocked meanwhile
         assert time.monotonic() < deadline
         time.sleep(0.001)
     patient.when_told(lambda: called.append("second"))

@@ -63,7 +63,7 @@ def test_a_torn_end_that_nobody_was_promised_is_dropped(path: Path) -> None:
     for sequence in (1, 2, 3):
         written.append(sequence, 1, b"record")
     written.close()
-    spoil(path, 1)  # 2 was torn, and 3 was whole by chance
+    spoil(path, 1)  # record 2 is torn; record 3 is intact by chance
     assert journal.read(path, 1, 0) == [(1, b"record")]
 
 
@@ -110,7 +110,7 @@ def test_whatever_the_sizes_nothing_that_the_database_lacks_is_overwritten(
     for sequence, size in enumerate(sizes, 1):
         data = bytes([size % 251]) * size
         if not written.append(sequence, sequence - 1, data):
-            applied = sequence - 1  # the database takes all it lacks
+            applied = sequence - 1  # the database catches up
             written.applied(applied)
             assert written.append(sequence, sequence - 1, data)
         if sequence - applied > lag:

@@ -18,7 +18,7 @@ from kvorum.store.protocol.messages import Hold
 
 
 def known(now: float = 100.0) -> Leases:
-    """A replica's leases once it has been here for long."""
+    """Returns the leases of a replica that has been running for a long time."""
     leases = Leases()
     leases.clock(now)
     leases.clock(now + SECONDS_MAX + MARGIN_SECONDS)

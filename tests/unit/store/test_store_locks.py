@@ -47,7 +47,7 @@ async def test_a_lock_lasts_while_its_holder_renews_it(host: ReplicaDriver) -> N
     assert not held.expired(LOCK)
     clock.now += locks.LOCK_SECONDS - 1
     held.renew(LOCK)
-    await host.transact([], (), "", 5)  # the renewal came before it
+    await host.transact([], (), "", 5)  # waits for the renewal, which is ordered first
     clock.now += locks.LOCK_SECONDS - 1
     assert not held.expired(LOCK)
     clock.now += 1
@@ -85,7 +85,7 @@ async def test_who_makes_a_lock_holds_it(host: ReplicaDriver) -> None:
     held.renew(LOCK)
     host._tell(Changed(12, made, b"", "n2"))
     host._tell(Changed(13, made, b""))
-    held.renew(LOCK)  # of a lock that was fetched nobody here knows the holder
+    held.renew(LOCK)  # the holder of a fetched lock is unknown here
 
 
 async def test_who_renames_a_lock_is_not_taken_for_its_holder(host: ReplicaDriver) -> None:

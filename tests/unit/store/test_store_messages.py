@@ -38,7 +38,7 @@ FIRST = {
     api.Membership: (None, "cluster members quorate version reason config_version adoptable"),
     api.Expect: (None, "path version digest"),
 }
-"""What the package 0.1.0 says and understands. Never change it."""
+"""The messages that version 0.1.0 sends and understands. Never change them."""
 
 
 @pytest.mark.parametrize("kind", FIRST, ids=lambda kind: kind.__name__)

@@ -43,7 +43,7 @@ def test_nobody_writes_to_the_folder_and_what_was_in_it_is_kept_and_named(
     (place / "nodes/n1").mkdir(parents=True)
     (place / "nodes/n1/100.conf").write_text("memory: 64\n")
     (place / "test.cfg").write_text("x\n")
-    for _ in range(2):  # a second start finds all as it is
+    for _ in range(2):  # the second start changes nothing
         mount_point.guard(place, tmp_path / "aside")
         assert list(place.iterdir()) == []
         for write in (lambda: (place / "test.cfg").write_text("x"), (place / "folder").mkdir):

@@ -40,7 +40,7 @@ TAG = messages.Tag((1, 7), ((1, 10), (2, 20)), 0)
 
 
 def test_a_record_on_disk_is_as_it_always_was() -> None:
-    """Its fields by name, in MessagePack; database and journal of an older store are read on."""
+    """A record is MessagePack with named fields. An older store's database and journal must stay readable."""
     record = Record(4, 5, 2, View(2, {1: "n1"}, 1.5, "h"), origin=("o", Origin(1, 5)), who="root@pam")
     assert msgspec.msgpack.encode(record) == RECORD
     assert msgspec.msgpack.decode(RECORD, type=Record) == record
@@ -410,7 +410,7 @@ def test_a_front_end_sees_the_key_of_its_own_node_alone(path: str, hidden: bool)
 
 
 def test_who_has_not_the_leaders_history_yet_does_not_come_directly_from_the_view_to_be() -> None:
-    """A walk lost a write so: cut off in its transfer, such a node went on alone with the QDevice's vote."""
+    """Otherwise a write is lost: a node cut off during its transfer continues alone on the QDevice's vote."""
     replica = Replica(2, "n2", "n2/1", Stored(view=View(3, {1: "n1", 2: "n2"}), last_view=3), Ballot(1, 3))
     replica.step(MembersChanged((1, 7), frozenset({(1, 10), (2, 20)}), 0.0))
     ahead = replace(state(1, View(6, {1: "n1"})), tag=TAG, last_view=4, version=64, root=b"r" * 16)
@@ -423,7 +423,7 @@ def test_who_has_not_the_leaders_history_yet_does_not_come_directly_from_the_vie
 
 
 def two_with_a_device() -> Replica:
-    """n2 in a begun view of two nodes that both see the QDevice's vote."""
+    """Returns n2 in a started view of two nodes that both see the QDevice's vote."""
     stored = Stored(view=View(3, {1: "n1", 2: "n2"}), last_view=3)
     replica = Replica(2, "n2", "n2/1", stored, Ballot(1, 3, 1, True))
     replica._view_change._ballots = {1: Ballot(1, 3, 1, True), 2: Ballot(1, 3, 1, True)}
@@ -432,7 +432,7 @@ def two_with_a_device() -> Replica:
 
 
 def test_a_change_that_is_told_twice_is_no_moment_without_quorum() -> None:
-    """Corosync tells of it by the group and by the ring; the survivor waited for the dead node for ever."""
+    """Corosync reports it for the group and for the ring. The survivor must not wait for the dead node."""
     replica = two_with_a_device()
     replica.step(MembersChanged((2, 7), frozenset({(2, 20)}), 0.0))
     replica.step(MembersChanged((2, 8), frozenset({(2, 20)}), 0.0))

@@ -16,7 +16,7 @@ from kvorum.store.protocol import Record
 
 
 class Past:
-    """A database, and what its history holds."""
+    """A database, with access to its history."""
 
     def __init__(self, path: Path) -> None:
         load(path)

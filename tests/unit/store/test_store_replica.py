@@ -41,7 +41,7 @@ from kvorum.store.protocol import (
 
 
 class Three:
-    """One replica in a writable view of n1, n2 and n3, whose first member is n1; the others are played."""
+    """One replica in a writable view of n1, n2 and n3, with n1 as sequencer. The test plays the others."""
 
     def __init__(self, me: int = 1, reach: bytes = b"here") -> None:
         self.me = me
@@ -66,7 +66,7 @@ class Three:
         self.sent.clear()
 
     def met(self) -> Three:
-        """The others were heard in this view, so they get datagrams."""
+        """Delivers a message from each other member in this view, so that they get datagrams."""
         for node in self.others:
             self.hear(node, messages.Ack(self.view, 0))
         return self
@@ -99,14 +99,14 @@ class Three:
         return [effect for effect in self.step(DatagramReceived(node, frame)) if isinstance(effect, Answer)]
 
     def all_have(self, place: int) -> list[Answer]:
-        """The others have it on disk."""
+        """Delivers the other members' acknowledgements up to ``place``."""
         return [a for node in self.others for a in self.hear_datagram(node, messages.Ack(self.view, place))]
 
     def sync(self) -> list[Answer]:
         return [effect for effect in self.step(DiskSynced(self.serial)) if isinstance(effect, Answer)]
 
     def changes(self, seq: int, path: str, *expect: Expect, after: int = 0) -> messages.Propose:
-        """A message of n2 with one change."""
+        """Returns a message from n2 with one change."""
         write = (Write(path, b"2"),)
         change = messages.Change(self.view, "n2/life", seq, seq, write, expect, "", 0.0)
         return messages.Propose((change,), after)
@@ -174,7 +174,7 @@ def test_another_member_sends_its_changes_to_the_sequencer_and_applies_them_as_t
 
 
 def test_a_member_that_was_not_heard_in_this_view_gets_multicasts() -> None:
-    """It may not have begun the view: the group's order has what began it first."""
+    """The member may not have started the view yet. Only a multicast is sure to arrive after that start."""
     three = Three()
     three.step(request(7, "a"))
     (ordered,) = three.sent
@@ -276,13 +276,13 @@ def test_a_datagram_in_an_unknown_version_is_ignored() -> None:
 
 
 def test_the_last_moment_together_is_known_also_where_nothing_was_written_and_all_lost_power() -> None:
-    """An administrator decides by it whether what the others may know can be given up."""
+    """An administrator uses this time to decide whether to give up the other nodes' changes."""
     three = Three()
     met = three.replica.view.time
     hours = [met + 3600.0 * hour for hour in range(1, 50)]
     written = []
     for number, date in enumerate(hours):
-        for moment in (0.0, 1.0):  # the clock is told twice a second: one record an hour
+        for moment in (0.0, 1.0):  # two clock events per hour must write only one record
             effects = three.step(Clock(101.0 + 2 * number + moment, date + moment))
             written += [effect.record.view for effect in effects if isinstance(effect, Persist)]
         three.sync()
@@ -415,7 +415,7 @@ def test_a_lease_is_answered_when_every_member_has_heard_of_it() -> None:
 
 
 def test_a_view_that_was_formed_and_never_began_is_none_to_come_directly_from() -> None:
-    """Another member may lack it, and go on alone from the view before (simulation, seed 22106)."""
+    """Another member may lack that view, and continue alone from the previous one (seed 22106)."""
     three = Three()
     replica = Replica(1, "n1", "n1/life", Stored(), Ballot(1, 3, 1, True))
     three.replica, three.serial = replica, 0

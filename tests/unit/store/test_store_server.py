@@ -65,7 +65,7 @@ async def test_a_standalone_nodes_configuration_goes_with_it_into_its_cluster(tm
 
 
 async def test_a_node_that_leaves_the_list_while_it_is_off_leaves_the_membership(tmp_path: Path) -> None:
-    """Nobody comes or goes then; what tells is that this node's corosync runs the new list."""
+    """The group does not change then. The only sign is that this node's Corosync runs the new list."""
     config = tmp_path / "corosync.conf"
     node = "node {{\n name: n{0}\n nodeid: {0}\n ring0_addr: 10.0.0.{0}\n }}\n"
     text = "totem {{\n cluster_name: home\n config_version: {}\n}}\nnodelist {{\n {}}}\n"
@@ -136,7 +136,7 @@ class Time:
 
 @dataclass
 class ServerMessage:
-    """A server without a socket, its clock, and what it wrote to its only reader."""
+    """A server without a socket. Has its clock, and the bytes that it wrote to its only reader."""
 
     server: Any
     clock: Time = field(default_factory=Time)
@@ -152,7 +152,7 @@ class ServerMessage:
         self.server._clients.add(self.reader)
 
     def change(self, version: int) -> bytes:
-        """A change is heard; returns how it is told."""
+        """Passes a change to the server, and returns the frame that readers should get."""
         changes = (Change(version, "f", File("f", b"x", version, 0.0)),)
         self.server._heard(Changed(version, changes, b"r"))
         return messages.frame(messages.Changes(version, b"r", changes))

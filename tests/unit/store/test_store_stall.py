@@ -74,7 +74,7 @@ def test_a_place_is_on_disk_with_the_last_of_its_records() -> None:
 
 
 class Alone:
-    """A replica in a group of one, whose disk the test plays."""
+    """A replica in a group of one, with a disk that the test controls."""
 
     def __init__(self) -> None:
         self.replica = Replica(1, "n1", "n1/1", Stored(), Ballot())
@@ -88,7 +88,7 @@ class Alone:
         return self.feed(MembersChanged((1, 1), frozenset({(1, 7)}), 0.0))
 
     def feed(self, event: Event) -> list[Effect]:
-        """The effects, with the group's part played at once."""
+        """Passes an event to the replica and returns the effects. Multicasts are delivered at once."""
         todo, seen = [event], []
         while todo:
             for effect in self.replica.step(todo.pop(0)):
@@ -180,7 +180,7 @@ async def until(client: StoreClient, quorate: bool) -> str:
 
 
 class Faulty:
-    """Lets commits fail, or wait, until it is mended."""
+    """Makes commits fail or block until ``mended`` is set."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, error: sqlite3.OperationalError | None) -> None:
         self.mended = threading.Event()
@@ -243,7 +243,7 @@ async def test_a_slow_disk_turns_the_node_read_only_until_it_catches_up(
     held: list[tuple[int, Done]] = []
     for kind in (KernelFlusher, ThreadFlusher):
         monkeypatch.setattr(kind, "start", lambda _self, descriptor, done: held.append((descriptor, done)))
-    database = Faulty(monkeypatch, None)  # it would have the record, and so the disk, after 0.2 s
+    database = Faulty(monkeypatch, None)  # or the database would sync the record after 0.2 s
     writing = asyncio.ensure_future(client.write("second", b"2"))
     assert "has not completed a write" in await until(client, False)
     database.mended.set()

@@ -15,7 +15,7 @@ from kvorum.tasks.follow import LogEnd, LogLine
 
 
 class Told:
-    """What the cluster's log is told."""
+    """Records the entries for the cluster log."""
 
     def __init__(self) -> None:
         self.lines: list[str] = []
@@ -45,7 +45,7 @@ def runner(folder: Path, told: Told) -> TaskRunner:
 
 
 def refuse(folder: Path) -> Path:
-    """Make every write below ``folder`` fail, also for root; returns where its content is meanwhile."""
+    """Makes every write below ``folder`` fail, also for root. Returns where its content was moved."""
     aside = folder.with_name("aside")
     folder.rename(aside)
     folder.write_text("a file where the folder was")
@@ -58,7 +58,7 @@ def allow(folder: Path) -> None:
 
 
 async def read_along(runner: TaskRunner, upid: str) -> tuple[list[str], str]:
-    """All that a follower is told: lines and status."""
+    """Returns the lines and the status that a follower receives."""
     follower, lines = runner.follow(upid), []
     async with asyncio.timeout(10):
         while True:

@@ -70,7 +70,7 @@ async def test_the_scheduler_starts_each_run_once_whatever_fails(tmp_path: Path)
 
     memory = tmp_path / "state/backup-jobs.json"
     await Scheduler(store, "vzdump", LocalMemory(memory), start).look(NIGHT - HOUR)
-    for _ in range(2):  # the second time by another daemon
+    for _ in range(2):  # the second time as another daemon
         await Scheduler(store, "vzdump", LocalMemory(memory), start).look(NIGHT + 1)
     assert started == ["a", "b"]
     memory.write_text("torn")

@@ -43,7 +43,7 @@ async def test_a_task_leaves_its_log_and_its_end(runner: TaskRunner, archive: Ar
 
 
 async def test_a_task_has_the_name_that_its_node_has_at_that_moment(archive: Archive) -> None:
-    """After ``pvecm leave`` nobody knows a former name any more."""
+    """After ``pvecm leave``, former node names are no longer known."""
     archive.prepare()
     node = "n3"
     runner = TaskRunner(lambda: node, archive)
@@ -147,7 +147,7 @@ async def test_tasks_of_a_killed_daemon_are_marked_at_the_next_start(
     await runner.stop(upid, "the test")
     other = Archive(archive.log_file(Upid.parse(upid)).parents[1].with_name("other"))
     other.prepare()
-    other.write_active(active)  # what a daemon killed by SIGKILL leaves
+    other.write_active(active)  # as a daemon leaves it after SIGKILL
     again = TaskRunner(lambda: "n1", other)
     again.recover()
     assert again.find(upid).status == "interrupted: pvedaemon restarted"
@@ -246,7 +246,7 @@ async def test_a_tasks_start_and_end_are_noted_for_the_clusters_log(archive: Arc
 async def test_a_log_gets_one_end_whenever_the_daemon_was_killed(
     archive: Archive, before: str, status: str, lines: list[str]
 ) -> None:
-    """Killed after its last line, before the index: the task's own end counts."""
+    """If the daemon dies after the last log line but before the index, the log's end status counts."""
     upid = Upid("n1", 1, 1 << 16, 1, "x", "", "root@pam")
     archive.prepare()
     archive.log_file(upid).write_text(before)

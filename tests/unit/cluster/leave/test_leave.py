@@ -32,7 +32,7 @@ class DaemonEnds(BaseException):
 
 
 class PlayedHost(Host):
-    """Files are real, units are played."""
+    """A host with real files and simulated systemd units."""
 
     def __init__(self, store: MemoryStore, paths: Paths) -> None:
         super().__init__(store, paths)
@@ -63,7 +63,7 @@ class PlayedHost(Host):
 
 @pytest.fixture
 async def node(tmp_path: Path) -> tuple[Cluster, PlayedHost, MemoryStore]:
-    """n3 of a cluster of n1 and n3."""
+    """Returns node n3 of a cluster of n1 and n3."""
     paths, store = Paths.under(tmp_path), MemoryStore("n3")
     text = new_cluster("home", N1).with_node(N3).text
     await store.write("corosync.conf", text)

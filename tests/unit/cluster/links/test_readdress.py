@@ -29,7 +29,7 @@ TWO = OLD.without_node("n2")
 
 
 def holds(world: World, old: Configuration = OLD) -> None:
-    """No version moved an address in place, or lost what the node had besides."""
+    """Checks that no version changed an address in place, or lost other settings of a node."""
     for before, after in itertools.pairwise([old, *world.store.versions]):
         if before.text == after.text:
             continue
@@ -41,7 +41,7 @@ def holds(world: World, old: Configuration = OLD) -> None:
 
 
 def has(world: World, address: str, old: Configuration = OLD) -> bool:
-    """Whether all is as before but for the address."""
+    """Returns whether node n3 has this address and everything else is unchanged."""
     was, now = old.node("n3"), world.now.node("n3")
     assert was is not None
     rest = {name: world.now.node(name) for name in ("n1", "n2") if old.node(name)}
@@ -83,7 +83,7 @@ async def test_power_cut_at_any_moment_the_node_has_one_address_or_the_other(old
         world.store.moments, world.store.cut_at = 0, cut
         try:
             await world.relinker().carry_out(moving(old), "root@pam", world.log.append)
-            break  # no moment is left
+            break  # every step has been cut once
         except PowerCut:
             world.store.cut_at = -1
         await settle(world)
@@ -99,7 +99,7 @@ async def test_power_cut_at_any_moment_the_node_has_one_address_or_the_other(old
 
 @pytest.mark.parametrize("old", [OLD, TWO], ids=["three", "two"])
 async def test_a_node_that_does_not_come_back_has_its_former_address_again(old: Configuration) -> None:
-    """Of two the one that stays has no quorum then, and expects what it had without the other."""
+    """In a cluster of two, the remaining node loses quorum, and expects only the votes that it had alone."""
     world = World()
     await world.begin(text=old.text)
     world.unusable.add(NEW_ADDRESS)
@@ -181,7 +181,7 @@ async def test_a_node_that_is_removed_is_not_listed_again(world: World) -> None:
 
 @pytest.mark.parametrize("force", [False, True])
 async def test_a_node_that_has_its_new_address_already_can_be_given_it(force: bool) -> None:
-    """It is no member any more, since nobody looks for it there; it fetches the new version by itself."""
+    """It is no longer a member, because the others use its old address. It fetches the new version itself."""
     world = World()
     await world.begin(online=("n1", "n2"))
     listed = world.now.node("n3")

@@ -24,7 +24,7 @@ CHANGES = {
 
 
 def holds(world: World) -> None:
-    """No version moved an address in place or touched link 0, and each is newer than the one before."""
+    """Checks that versions increase, and that none changed an address in place or removed link 0."""
     versions = [OLD, *world.store.versions]
     for old, new in itertools.pairwise(versions):
         assert 0 in new.links
@@ -36,7 +36,7 @@ def holds(world: World) -> None:
 
 
 async def settle(world: World) -> None:
-    """A daemon starts and ends what was broken off."""
+    """Starts a daemon and waits until it has finished the interrupted change."""
     task = asyncio.create_task(world.relinker().tend(world.log.append))
     async with asyncio.timeout(10):
         while world.store.read(FILE) is not None:
@@ -64,7 +64,7 @@ async def test_power_cut_at_any_moment_it_is_wholly_done_or_wholly_undone(name: 
         world.store.moments, world.store.cut_at = 0, cut
         try:
             await world.relinker().carry_out(change, "root@pam", world.log.append)
-            break  # no moment is left
+            break  # every step has been cut once
         except PowerCut:
             world.store.cut_at = -1
         await settle(world)
@@ -160,7 +160,7 @@ async def test_what_a_node_left_that_is_off_is_ended_by_the_next(world: World) -
 
 
 async def test_a_conflict_before_anything_was_written_takes_nothing_back(world: World) -> None:
-    """Another node wrote its change a moment before: that one is not ours to undo."""
+    """Another node wrote its change a moment earlier, and this node must not undo that one."""
     theirs = UnderWay(CHANGES["add"], "n2").text()
     original = type(world.store).transact
 

@@ -23,7 +23,7 @@ from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 
 AUTHORITY = Authority()
-REQUEST = Request.make("home")  # one for all: a key takes a third of a second
+REQUEST = Request.make("home")  # shared, because generating a key takes a third of a second
 DEVICE = Device("10.0.0.9", "ffsplit", 1)
 KNOWN_HOST = "10.0.0.9 SHA256:" + "a" * 43
 HERE = (
@@ -37,7 +37,7 @@ class DaemonEnds(BaseException):
 
 
 class World(Peers):
-    """Two nodes, a QDevice's host and Corosync; ``at`` names the moment that fails, ``dies`` how."""
+    """Two nodes, a QDevice host and Corosync. Step ``at`` fails, and kills the daemon if ``dies`` is set."""
 
     def __init__(self, path: Path) -> None:
         self.store = MemoryStore("n1")
@@ -165,7 +165,7 @@ async def test_a_daemon_that_dies_in_a_setup_undoes_it_when_it_is_back(world: Wo
 
 
 def loses_quorum_at(world: World, step: str, log: list[str]) -> Callable[[str], None]:
-    """A log that takes quorum away at a step, and gives it back when it is waited for."""
+    """Returns a log callback that removes quorum at a step, and restores it when the change waits for it."""
     here = world.store.membership
 
     def heard(line: str) -> None:

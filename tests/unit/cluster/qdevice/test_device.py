@@ -71,7 +71,7 @@ def test_a_command_that_a_node_can_not_run_is_said(tmp_path: Path) -> None:
 
 
 def test_the_timeouts_fit_together() -> None:
-    """QNetd gives a silent node up after 1.5 heartbeats of 0.8 timeouts: Corosync must wait so long."""
+    """QNetd drops a silent node after 1.5 heartbeats of 0.8 timeouts each. Corosync must wait that long."""
     text = with_device(cluster(2), Device("10.0.0.9", "ffsplit", 1)).text
     assert "timeout: 2500" in text and "sync_timeout: 5000" in text
     assert 1.5 * 0.8 * 2500 < 5000

@@ -11,7 +11,7 @@ from kvorum.core.errors import KvorumError
 
 
 class Machine:
-    """A root shell on a machine whose corosync-qnetd is in some state."""
+    """A fake root shell on a host whose corosync-qnetd is in the given state."""
 
     address = "10.0.0.9"
 

@@ -37,7 +37,7 @@ class PowerCut(BaseException):
 
 
 class Disk(MemoryStore):
-    """The cluster's store as this node has it: stale while its corosync is thrown out."""
+    """This node's copy of the store. It is stale while the node's Corosync is expelled."""
 
     def __init__(self, world: World) -> None:
         super().__init__("n3")
@@ -67,7 +67,7 @@ class Disk(MemoryStore):
 
 
 class PlayedHost(Host):
-    """Files are real, units are played."""
+    """A host with real files and simulated systemd units."""
 
     world: World
 
@@ -81,7 +81,7 @@ class PlayedHost(Host):
 
 
 class PlayedName(LocalName):
-    """The kernel's name is the world's."""
+    """Keeps the kernel's host name in the simulated world."""
 
     world: World
 
@@ -102,7 +102,7 @@ class PlayedName(LocalName):
 
 
 class World(Peers):
-    """n3, and n1 as its peer."""
+    """Node n3 and its peer n1."""
 
     def __init__(self, root: Path) -> None:
         self.paths = Paths.under(root)
@@ -131,7 +131,7 @@ class World(Peers):
         self.moments = 0
 
     def what(self) -> Renaming:
-        """A daemon's view: another one after each power cut."""
+        """Returns a new ``Renaming``, as a daemon has after a power cut."""
         host = PlayedHost(self.store, self.paths)
         host.world = self
         local = PlayedName(self.paths, host, self.etc)
@@ -139,7 +139,7 @@ class World(Peers):
         return Renaming(cluster_on(self.store, self.paths, host), local, self)
 
     def start_store(self) -> None:
-        """It runs under the listed name, and is in the cluster where corosync's version is the cluster's."""
+        """Starts the store under the listed name. It joins if Corosync has the cluster's version."""
         here = Configuration.read((self.paths.corosync / "corosync.conf").read_text())
         file = MemoryStore.read(self.store, "corosync.conf")
         assert file is not None
@@ -174,7 +174,7 @@ async def world(tmp_path: Path) -> World:
 
 
 def is_called(world: World, name: str) -> bool:
-    """Everything has this name, and nothing another."""
+    """Checks that the node has this name everywhere, and the other name nowhere."""
     store = world.store
     other = {"n3": "hp", "hp": "n3"}[name]
     file = store.read("corosync.conf")

@@ -10,7 +10,7 @@ def offsets(**ahead: float) -> dict[str, Offset]:
 
 
 def test_the_fastest_answer_tells_and_half_its_time_is_the_doubt() -> None:
-    slow = Answer(100.0, 100.9, 101.0)  # the answer took its time on one way alone
+    slow = Answer(100.0, 100.9, 101.0)  # the whole delay was in one direction
     fast = Answer(102.0, 102.505, 102.01)
     assert offset([slow, fast]) == Offset(pytest.approx(0.5), pytest.approx(0.005))
 

@@ -28,7 +28,7 @@ def test_loss_is_counted_over_the_last_minute_alone() -> None:
     samples: tuple[Sample, ...] = ()
     for at, pings, pongs in ((0, 0, 0), (10, 36, 0), (70, 250, 214), (80, 286, 250)):
         samples = kept(samples, sample(at, pings, pongs))
-    assert measured(samples)[0].loss_percent == 0.0  # what was lost in the first ten seconds is of the past
+    assert measured(samples)[0].loss_percent == 0.0  # the losses of the first ten seconds no longer count
     assert len(samples) <= 3
     samples = kept(samples, sample(90, 322, 268))
     assert measured(samples)[0].loss_percent == pytest.approx(100 * (286 - 1 - 268) / 286, abs=0.1)
@@ -40,7 +40,7 @@ def test_of_a_few_pings_nothing_is_told() -> None:
 
 
 def test_counters_that_began_anew_are_not_subtracted() -> None:
-    """Corosync was restarted: a difference to what the former one counted says nothing."""
+    """Corosync was restarted, so a difference from its earlier counters is meaningless."""
     samples = (sample(0, 5000, 5000), sample(10, 10, 10), sample(60, 110, 100))
     assert measured(samples)[0].loss_percent == pytest.approx(9.0, abs=0.1)
     assert measured((sample(0, 5000, 5000), sample(10, 40, 40)))[0].loss_percent is None
@@ -80,7 +80,7 @@ def test_the_sentence_names_the_link_and_what_comes_of_it() -> None:
 
 
 def test_pings_to_a_peer_that_was_away_are_not_lost_frames() -> None:
-    """It lost power at 10 s and was back at 50 s: 4 pings a second went unanswered meanwhile."""
+    """The peer lost power at 10 s and was back at 50 s. Meanwhile, 4 pings a second went unanswered."""
     pings = [(0, 0, 0), (10, 40, 40), (20, 80, 50), (50, 200, 50), (60, 240, 90), (70, 280, 130)]
     away = {20: frozenset({2})}
     samples = tuple(

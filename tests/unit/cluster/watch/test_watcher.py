@@ -26,7 +26,7 @@ N1, N2 = Member("n1", 1, "127.0.0.1", True), Member("n2", 2, "127.0.0.1", True)
 
 
 class Counters:
-    """What Corosync counts."""
+    """Fakes Corosync's link counters."""
 
     def __init__(self) -> None:
         self.lost, self.connected, self.gone, self.pings = 0.0, True, False, 0
@@ -41,7 +41,7 @@ class Counters:
 
 
 class Clock:
-    """n2's page, as far as it tells the time."""
+    """The state of n2's fake clock endpoint."""
 
     def __init__(self) -> None:
         self.ahead, self.asked, self.port = 0.0, 0, 0
@@ -49,7 +49,7 @@ class Clock:
 
 @pytest.fixture
 async def two(ctx: Context, tmp_path: Path) -> AsyncIterator[tuple[Context, Clock]]:
-    """n1's context beside a second node that answers at 127.0.0.1 under its certificate of the cluster."""
+    """Yields n1's context, and a second node that answers at 127.0.0.1 with a cluster certificate."""
     store = ctx.store
     store.set_membership(Membership("home", (N1, N2), quorate=True, version=2, config_version=1))
     authority, key = store.read(CA), store.read(CA_KEY)
@@ -98,7 +98,7 @@ async def test_links_and_clocks_are_told_to_all(two: tuple[Context, Clock]) -> N
     (one,) = row["clocks"]
     assert one["to"] == "n2" and abs(one["ahead_ms"]) <= one["unsure_ms"] + 1
     assert row["warnings"] == [] and row["silent"] == ["n2"]
-    assert clock.asked == 3  # once a minute, however often links are looked at
+    assert clock.asked == 3  # once a minute, however often the links are checked
 
 
 async def test_what_is_wrong_is_said_once_and_so_is_its_end(two: tuple[Context, Clock]) -> None:
@@ -126,7 +126,7 @@ async def test_a_peer_that_is_no_node_of_ours_is_not_believed(
     ctx, clock = two
     listed = ctx.store.read("nodes/n1/pve-ssl.pem")
     assert listed is not None
-    await ctx.store.write("nodes/n2/pve-ssl.pem", listed.text)  # the CA signed what answers, nobody lists it
+    await ctx.store.write("nodes/n2/pve-ssl.pem", listed.text)  # n2's certificate is signed but not listed
     report = await Watcher(ctx.store, count=Counters(), port=clock.port).look(0)
     assert report.clocks == () and clock.asked == 0
 
