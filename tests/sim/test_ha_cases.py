@@ -38,7 +38,7 @@ def group(words: list[str]) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.strip().partition("\n")[0])
-def test_what_becomes_of_the_guests(case: str) -> None:
+def test_each_case_has_its_expected_outcome(case: str) -> None:
     told = defaultdict[str, list[str]](list)
     for line in case.strip().splitlines()[1:]:
         key, _, value = line.strip().partition(": ")

@@ -175,7 +175,7 @@ def paused_between_the_look_at_the_lease_and_the_feeding(seed: int) -> None:
     world.run(10)
 
 
-def test_a_late_feeding_of_the_watchdog_lets_no_guest_run_on(monkeypatch: Patch) -> None:
+def test_feeding_the_watchdog_late_does_not_keep_a_guest_running(monkeypatch: Patch) -> None:
     for seed in range(12):
         paused_between_the_look_at_the_lease_and_the_feeding(seed)
 

@@ -47,7 +47,7 @@ def test_a_node_without_ha_guests_is_not_fenced() -> None:
         ("migrate", "reboot", "started n3"),
     ],
 )
-def test_a_shutdown_policy_says_what_becomes_of_the_guests(policy: str, how: str, end: str) -> None:
+def test_the_shutdown_policy_decides_about_the_guests(policy: str, how: str, end: str) -> None:
     datacenter = {"ha": {"shutdown_policy": policy}}
     assert run({"vm:1": {"node": "n3"}}, [f"{how} n3"], datacenter=datacenter)[0]["vm:1"] == end
 

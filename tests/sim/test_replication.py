@@ -231,7 +231,7 @@ async def walk(seed: int, folder: Path) -> int:
     return len(it.completed)
 
 
-async def test_every_restore_point_is_of_one_instant_whatever_dies(tmp_path: Path) -> None:
+async def test_every_restore_point_is_consistent_after_any_crash(tmp_path: Path) -> None:
     total = 0
     for seed in range(SEEDS):
         try:

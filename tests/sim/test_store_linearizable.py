@@ -37,5 +37,7 @@ Op = checker.Operation
         ([Op("write", 0, 1, "a"), Op("failed swap", 2, 3, "b", "a")], "a", False),
     ],
 )  # fmt: skip
-def test_what_is_a_register(history: list[object], final: str | None, holds: bool) -> None:
+def test_the_checker_accepts_only_linearizable_histories(
+    history: list[object], final: str | None, holds: bool
+) -> None:
     assert checker.linearizable(history, final) is holds

@@ -24,7 +24,7 @@ def test_no_acknowledged_write_is_lost(part: int) -> None:
         walk(seed)
 
 
-def test_a_qnetd_that_gives_the_vote_away_before_the_others_know_is_noticed(
+def test_the_simulation_catches_a_qnetd_that_reassigns_the_vote_too_early(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Checks the simulation itself, and shows why lms needs a longer wait."""

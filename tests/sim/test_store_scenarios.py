@@ -31,13 +31,13 @@ def test_a_slow_member_does_not_stop_the_rest_and_comes_back() -> None:
     assert slow_member() == (None, Outcome.DONE)
 
 
-def test_without_the_clock_it_would(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_the_clock_a_slow_member_stops_the_rest(monkeypatch: pytest.MonkeyPatch) -> None:
     step = Replica.step
     monkeypatch.setattr(Replica, "step", lambda self, e: [] if isinstance(e, Clock) else step(self, e))
     assert Outcome.DONE not in slow_member()
 
 
-def test_the_slow_member_says_why_and_is_in_step_again_when_its_disk_is() -> None:
+def test_the_slow_member_reports_why_and_catches_up_with_its_disk() -> None:
     it = three()
     slow = it.nodes[3]
     slow.stuck_until = it.now + 20
@@ -53,7 +53,7 @@ def test_the_slow_member_says_why_and_is_in_step_again_when_its_disk_is() -> Non
     assert slow.replica.root == it.nodes[1].replica.root
 
 
-def test_who_stood_still_for_over_two_seconds_leaves_and_is_back_within_one() -> None:
+def test_a_member_paused_for_over_two_seconds_leaves_and_is_back_within_one() -> None:
     it = three()
     frozen = it.nodes[2]
     frozen.frozen = True
@@ -65,7 +65,7 @@ def test_who_stood_still_for_over_two_seconds_leaves_and_is_back_within_one() ->
     assert len({node.ring for node in it.nodes.values()}) == 1, "no new ring was needed"
 
 
-def test_who_stood_still_for_less_stays() -> None:
+def test_a_member_paused_for_less_than_two_seconds_stays() -> None:
     it = three()
     it.nodes[2].frozen = True
     it.calm(1.5)
@@ -75,7 +75,7 @@ def test_who_stood_still_for_less_stays() -> None:
 
 
 @pytest.mark.parametrize("moved", [(2,), (1, 2, 3)])
-def test_who_has_another_address_meets_the_others_anew_and_writes_wait_for_it(moved: tuple[int, ...]) -> None:
+def test_a_member_with_a_new_address_rejoins_and_writes_wait_for_it(moved: tuple[int, ...]) -> None:
     it = three()
     numbers = [it.request(it.nodes[1], "own"), it.request(it.nodes[2], "own")]
     for node in moved:
@@ -88,7 +88,7 @@ def test_who_has_another_address_meets_the_others_anew_and_writes_wait_for_it(mo
     assert len({node.replica.root for node in it.nodes.values()}) == 1
 
 
-def test_the_checker_hears_nothing_of_a_swap_that_expected_what_was_dropped() -> None:
+def test_the_checker_ignores_a_swap_that_expected_a_rolled_back_write() -> None:
     """The request was applied again, so the file has the same content in another version (seed 76928)."""
     it = three()
     node = it.nodes[1]

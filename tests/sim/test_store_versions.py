@@ -80,7 +80,7 @@ def test_all_nodes_write_after_each_step_of_an_upgrade_and_of_its_way_back(order
     it.check_history(it.nodes[1].replica.tree)
 
 
-def test_the_others_write_on_while_a_node_is_upgraded() -> None:
+def test_the_others_keep_writing_while_a_node_is_upgraded() -> None:
     it = three(1)
     for number in it.nodes:
         it.crash(it.nodes[number], power=True)

@@ -239,7 +239,7 @@ def walks(count: int, seed: int) -> list[tuple[int, str, tuple[int, ...], int, i
 
 
 @pytest.mark.parametrize(("before", "after"), CHANGES)
-def test_cut_at_any_step_it_is_wholly_in_or_wholly_out(
+def test_a_change_of_votes_is_atomic_when_cut_at_any_step(
     before: tuple[int, ...], after: tuple[int, ...]
 ) -> None:
     seed = int(os.environ.get("KVORUM_VOTES_SEED", random.randrange(1 << 30)))
@@ -275,7 +275,7 @@ def again(w: World, after: tuple[int, ...]) -> None:
     assert w.votes() == {after} and w.quorate(w.sides[0])
 
 
-def test_two_votes_at_once_would_let_two_go_on() -> None:
+def test_adding_two_votes_at_once_would_give_two_sides_quorum() -> None:
     """``judge`` is right to refuse this change: after a cut at the right step, both sides have quorum."""
     old, new = configuration((1, 1, 1), 5), configuration((1, 1, 3), 6)
     assert any("too large" in error for error in judge(old, new.text, {1, 2, 3}).errors)

@@ -48,7 +48,7 @@ class TestLogin:
         assert form["password"] == "totp:123456"
         assert form["tfa-challenge"].startswith("PVE:!tfa!")
 
-    def test_a_recovery_key_does_too_and_one_can_go_back(self, open_page: Any, server: Any) -> None:
+    def test_a_recovery_key_also_logs_in_and_the_user_can_go_back(self, open_page: Any, server: Any) -> None:
         server.world.factors = [GENERATOR]
         page = open_page()
         log_in(page)
@@ -94,9 +94,7 @@ class TestSecurityKeys:
         page.get_by_role("button", name="Use security key").click()
         expect(page.get_by_role("button", name="Menu of anna@pve")).to_be_visible()
 
-    def test_at_an_address_without_a_name_the_page_says_why_it_fails(
-        self, open_page: Any, server: Any
-    ) -> None:
+    def test_on_an_ip_address_the_page_explains_why_keys_fail(self, open_page: Any, server: Any) -> None:
         page = open_page(locale="de-DE")
         log_in(page)
         page.get_by_role("button", name="Menü von anna@pve").click()
@@ -164,9 +162,7 @@ class TestTokens:
 
 
 class TestPassword:
-    def test_a_user_of_pve_changes_it_and_must_know_the_present_one(
-        self, open_page: Any, server: Any
-    ) -> None:
+    def test_a_pve_user_needs_the_current_password_to_change_it(self, open_page: Any, server: Any) -> None:
         page = open_page()
         log_in(page)
         dialog = open_account(page, "anna@pve")
@@ -183,7 +179,7 @@ class TestPassword:
         change.click()
         expect(dialog.get_by_role("alert")).to_contain_text("authentication failure")
 
-    def test_roots_password_is_linuxs(self, page: Page) -> None:
+    def test_roots_password_is_managed_by_linux(self, page: Page) -> None:
         dialog = open_account(page)
         dialog.get_by_role("tab", name="Password").click()
         expect(dialog).to_contain_text("Use “passwd” on the node")

@@ -90,7 +90,7 @@ class TestCreate:
         add.click()
         expect(dialog.get_by_label("Address of link 3")).to_be_visible()
 
-    def test_what_the_server_says_of_a_field_stands_at_the_field(self, alone: Page) -> None:
+    def test_a_field_error_from_the_server_is_shown_at_the_field(self, alone: Page) -> None:
         dialog = press(alone, "Create Cluster")
         dialog.get_by_label("Cluster Name").fill("not a name")
         expect(dialog.get_by_role("button", name="Create", exact=True)).to_be_disabled()
@@ -102,7 +102,7 @@ class TestCreate:
 
 
 class TestJoinInformation:
-    def test_it_is_the_known_text_of_the_node_that_is_chosen(self, tab: Page) -> None:
+    def test_the_join_information_of_the_chosen_node_has_the_known_format(self, tab: Page) -> None:
         dialog = press(tab, "Join Information")
         expect(dialog).to_contain_text(FINGERPRINT)
         dialog.get_by_label("Over node").select_option("pve2")
@@ -135,7 +135,7 @@ class TestJoinInformation:
         tokens = "/kvorum/cluster/tokens"
         assert changes(server) == [("POST", tokens, {"minutes": "30"}), ("DELETE", f"{tokens}/a1b2c3", {})]
 
-    def test_who_is_not_root_sees_the_information_and_makes_no_tokens(
+    def test_other_users_than_root_see_the_information_but_create_no_tokens(
         self, open_page: Any, server: Any
     ) -> None:
         page = open_page()
@@ -152,7 +152,7 @@ class TestJoinInformation:
 
 
 class TestJoin:
-    def test_what_is_pasted_is_shown_and_the_links_are_chosen_by_network(
+    def test_pasted_information_is_shown_and_the_links_are_chosen_by_network(
         self, alone: Page, server: Any
     ) -> None:
         server.world.hold_at = 2
@@ -176,7 +176,7 @@ class TestJoin:
         links = {"link0": "10.0.0.9", "link1": "10.2.0.9"}
         assert changes(server) == [("POST", "/cluster/config/join", form | links)]
 
-    def test_a_token_stands_for_the_password(self, alone: Page, server: Any) -> None:
+    def test_a_token_replaces_the_password(self, alone: Page, server: Any) -> None:
         from fake_world import JOIN_TOKEN
 
         dialog = press(alone, "Join Cluster")
@@ -190,7 +190,7 @@ class TestJoin:
         assert form["hostname"] == "10.0.0.1"
         assert "password" not in form
 
-    def test_without_what_was_copied_the_fingerprint_is_asked_for_and_compared(
+    def test_without_join_information_the_fingerprint_is_fetched_and_compared(
         self, alone: Page, server: Any
     ) -> None:
         dialog = press(alone, "Join Cluster")
@@ -204,7 +204,9 @@ class TestJoin:
         form = {"hostname": "10.0.0.1", "fingerprint": FINGERPRINT, "password": "secret"}
         assert changes(server) == [("POST", "/cluster/config/join", form)]
 
-    def test_a_refusal_stands_at_its_field_and_the_dialog_stays(self, alone: Page, server: Any) -> None:
+    def test_a_refusal_is_shown_at_its_field_and_the_dialog_stays_open(
+        self, alone: Page, server: Any
+    ) -> None:
         server.world.refuse_joins = {"password": "is not root's there", "link1": "is not this node's"}
         dialog = press(alone, "Join Cluster")
         dialog.get_by_label("Join Information or token").fill(INFORMATION)
@@ -214,7 +216,7 @@ class TestJoin:
         expect(dialog.locator("#link1-help")).to_contain_text("is not this node's")
         expect(dialog.get_by_label("Join Information or token")).to_have_value(INFORMATION)
 
-    def test_guests_are_told_of_before_and_go_along_by_choice(self, page: Page, server: Any) -> None:
+    def test_the_dialog_warns_of_guests_and_offers_to_keep_them(self, page: Page, server: Any) -> None:
         server.world.clustered = False
         page.reload()
         open_tab(page)
@@ -258,7 +260,7 @@ class TestJoin:
 
 
 class TestNodes:
-    def test_they_stand_with_votes_and_an_address_for_each_link(self, tab: Page) -> None:
+    def test_nodes_are_listed_with_votes_and_an_address_for_each_link(self, tab: Page) -> None:
         rows = tab.get_by_role("region", name="Cluster Nodes").get_by_role("row")
         expect(rows.first).to_contain_text(re.compile("Link 0.*Link 1"))
         expect(rows.filter(has_text="pve2")).to_contain_text(
@@ -266,7 +268,7 @@ class TestNodes:
         )
         expect(tab.get_by_role("region", name="Quorum")).to_contain_text("any 2 of pve, pve2, pve3")
 
-    def test_what_is_wrong_with_links_and_clocks_stands_at_its_node(self, page: Page, server: Any) -> None:
+    def test_link_and_clock_warnings_are_shown_at_their_node(self, page: Page, server: Any) -> None:
         server.world.bad_links = {
             ("pve", "pve2", 1): {"connected": 0, "latency_us": 0},
             ("pve3", "pve", 0): {"loss_percent": 12.4, "latency_us": 2500},
@@ -280,7 +282,7 @@ class TestNodes:
         expect(three).to_contain_text("12 % lost · 2.5 ms")
         expect(three).to_contain_text("-300.0 s")
 
-    def test_what_votes_come_to_is_told_before_they_are_set(self, tab: Page, server: Any) -> None:
+    def test_the_effect_of_new_votes_is_shown_before_they_are_set(self, tab: Page, server: Any) -> None:
         dialog = press(tab, "Change the votes of pve2")
         expect(dialog.get_by_role("button", name="Set votes")).to_be_disabled()
         dialog.get_by_label("Votes", exact=True).fill("3")
@@ -301,7 +303,7 @@ class TestNodes:
         expect(dialog).to_contain_text("the nodes that are here would have no quorum")
         expect(dialog.get_by_role("button", name="Set votes")).to_be_disabled()
 
-    def test_one_that_is_off_is_removed_its_guests_only_knowingly(self, tab: Page, server: Any) -> None:
+    def test_removing_an_offline_node_with_guests_needs_confirmation(self, tab: Page, server: Any) -> None:
         remove = tab.get_by_role("button", name="Remove pve3 from the cluster")
         expect(remove).to_have_attribute("aria-disabled", "true")
         remove.hover()
@@ -316,7 +318,7 @@ class TestNodes:
         expect(tab.get_by_role("region", name="Cluster Nodes").get_by_role("row")).to_have_count(3)
         assert changes(server) == [("DELETE", "/cluster/config/nodes/pve3", {"force": "1"})]
 
-    def test_this_one_leaves_unless_it_has_guests(self, tab: Page, server: Any) -> None:
+    def test_this_node_leaves_unless_it_has_guests(self, tab: Page, server: Any) -> None:
         dialog = press(tab, "Leave Cluster")
         submit(dialog, "Leave")
         expect(dialog.get_by_role("alert")).to_contain_text("migrate or remove them first")
@@ -325,7 +327,7 @@ class TestNodes:
         expect(tab.get_by_role("log")).to_contain_text("TASK OK")
         assert [path for _, path, _ in changes(server)] == ["/kvorum/cluster/leave"] * 2
 
-    def test_without_quorum_it_says_so_and_goes_on_only_with_a_word(self, tab: Page, server: Any) -> None:
+    def test_without_quorum_the_page_warns_and_needs_confirmation(self, tab: Page, server: Any) -> None:
         expect(tab.get_by_role("button", name="Continue without them…")).to_have_count(0)
         server.world.online -= {"pve2", "pve3"}
         votes = tab.get_by_role("button", name="Change the votes of pve", exact=True)
@@ -373,7 +375,7 @@ class TestDevice:
         assert printed == {"address": "10.0.0.50", "manual": "1"}
         assert answered == {"address": "10.0.0.50", "answer": "LINE", "install": "1"}
 
-    def test_its_daemon_is_looked_at_while_it_is_on_the_screen(self, tab: Page, server: Any) -> None:
+    def test_the_qdevice_is_polled_while_it_is_on_the_screen(self, tab: Page, server: Any) -> None:
         """No event reports its state. It connects some seconds after the setup, and may lose its host."""
         server.world.device = {"QNetd host": "10.0.0.50:5403", "State": "Connecting"}
         tab.reload()
@@ -409,7 +411,7 @@ class TestLooks:
 
 
 class TestTreeMenu:
-    def test_the_other_button_offers_what_the_guests_own_buttons_do(self, page: Page, server: Any) -> None:
+    def test_the_context_menu_offers_the_guests_actions(self, page: Page, server: Any) -> None:
         row = page.get_by_role("treeitem").get_by_text("web", exact=True)
         row.click(button="right")
         menu = page.get_by_role("menu", name="Actions for web")
@@ -430,7 +432,7 @@ class TestTreeMenu:
         expect(page.get_by_role("log")).to_contain_text("TASK OK")
         assert changes(server) == [("POST", "/nodes/pve/qemu/100/status/reset", {})]
 
-    def test_it_opens_by_the_keyboard_and_says_what_was_refused(self, page: Page) -> None:
+    def test_the_menu_opens_by_keyboard_and_shows_refusals(self, page: Page) -> None:
         row = page.get_by_role("treeitem").filter(has_text="archive")
         row.focus()
         row.dispatch_event("contextmenu")

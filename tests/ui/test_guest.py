@@ -67,7 +67,7 @@ class TestConsole:
             screen.get_by_role("link", name="Screenshot").click()
         assert download.value.suggested_filename == "vm-100.png"
 
-    def test_why_it_ended_is_said_and_it_can_be_opened_anew(self, page: Page, server: Any) -> None:
+    def test_a_closed_console_shows_the_reason_and_can_be_reopened(self, page: Page, server: Any) -> None:
         visit(page, "100/console")
         screen = page.get_by_role("region", name="Display of 100 web")
         expect(screen.get_by_role("status")).to_have_text("Connected")
@@ -77,7 +77,7 @@ class TestConsole:
         screen.get_by_role("button", name="Reconnect").click()
         expect(screen.get_by_role("status")).to_have_text("Connected")
 
-    def test_a_refusal_is_the_servers_sentence(self, page: Page, server: Any) -> None:
+    def test_a_refusal_shows_the_servers_message(self, page: Page, server: Any) -> None:
         server.world.consoles.refuse = "VM 100 was started by a version without consoles"
         visit(page, "100/console")
         expect(page.get_by_role("alert")).to_contain_text("a version without consoles")
@@ -137,7 +137,7 @@ def wait_until(page: Page, met: Any, deadline_ms: int = 10_000) -> None:
 
 
 class TestHardware:
-    def test_what_waits_for_the_next_start_is_shown_and_taken_back(self, page: Page, server: Any) -> None:
+    def test_pending_changes_are_shown_and_reverted(self, page: Page, server: Any) -> None:
         visit(page, "100/hardware")
         choose(page, "Processors", "Edit")
         page.locator("#cores").fill("4")
@@ -169,7 +169,7 @@ class TestHardware:
         press(page, "Delete")
         expect(row(page, "Unused disk")).to_have_count(0)
 
-    def test_a_card_is_added_with_what_was_chosen(self, page: Page, server: Any) -> None:
+    def test_a_network_card_is_added_with_the_chosen_settings(self, page: Page, server: Any) -> None:
         visit(page, "100/hardware")
         add(page, "Network card")
         page.locator("#bridge").select_option("vmbr0")
@@ -188,7 +188,7 @@ class TestHardware:
         expect(row(page, "CD drive ide2")).to_contain_text("local:iso/debian-13.iso")
         assert last(server)[2] == {"ide2": "local:iso/debian-13.iso,media=cdrom"}
 
-    def test_what_is_wrong_stands_at_its_field(self, page: Page, server: Any) -> None:
+    def test_an_error_is_shown_at_its_field(self, page: Page, server: Any) -> None:
         visit(page, "100/hardware")
         choose(page, "Memory", "Edit")
         server.world.refuse_settings = {"memory": "'3' is not an amount of memory; 16 to 4178944 are allowed"}
@@ -218,7 +218,7 @@ class TestOptions:
         changes = [form for verb, _, form in server.world.requests if verb == "PUT"]
         assert changes == [{"name": "shop"}, {"onboot": "1"}, {"boot": "order=net0;scsi0"}]
 
-    def test_the_standard_boot_order_and_what_windows_11_lacks_are_told(
+    def test_the_default_boot_order_and_missing_windows_11_requirements_are_shown(
         self, page: Page, server: Any
     ) -> None:
         del inside(server).settings["boot"]
@@ -230,7 +230,7 @@ class TestOptions:
 
 
 class TestSnapshots:
-    def test_one_is_taken_described_rolled_back_to_and_deleted(self, page: Page, server: Any) -> None:
+    def test_a_snapshot_is_taken_described_rolled_back_and_deleted(self, page: Page, server: Any) -> None:
         visit(page, "100/snapshots")
         page.get_by_role("button", name="Take snapshot").click()
         page.locator("#snapname").fill("1st")
@@ -260,7 +260,7 @@ class TestSnapshots:
         options = {"disk": "scsi0", "storage": "shared", "format": "qcow2", "delete": "1"}
         assert last(server) == ("POST", "/nodes/pve/qemu/100/move_disk", options)
 
-    def test_a_name_that_is_taken_is_said_at_its_field(self, page: Page, server: Any) -> None:
+    def test_a_duplicate_name_is_reported_at_its_field(self, page: Page, server: Any) -> None:
         inside(server).snapshot("before", "", False)
         visit(page, "100/snapshots")
         page.get_by_role("button", name="Take snapshot").click()
@@ -295,7 +295,9 @@ class TestWizard:
             "start": "1",
         }  # fmt: skip
 
-    def test_windows_11_is_made_from_an_image_with_what_it_needs(self, page: Page, server: Any) -> None:
+    def test_windows_11_is_created_from_an_image_with_its_required_hardware(
+        self, page: Page, server: Any
+    ) -> None:
         page.get_by_role("button", name="Create VM").click()
         expect(page.locator("#vmid")).to_have_value("103")
         press(page, "Next")
@@ -314,7 +316,7 @@ class TestWizard:
         assert form["efidisk0"] == "shared:1,efitype=4m,pre-enrolled-keys=1,format=qcow2"
         assert form["tpmstate0"] == "shared:1,version=v2.0"
 
-    def test_what_the_server_refuses_is_shown_in_its_step(self, page: Page, server: Any) -> None:
+    def test_a_server_error_is_shown_in_its_wizard_step(self, page: Page, server: Any) -> None:
         server.world.refuse_settings = {"cores": "'0' is not a whole number from 1 to 4096"}
         page.get_by_role("button", name="Create VM").click()
         expect(page.locator("#vmid")).to_have_value("103")
@@ -435,7 +437,7 @@ class TestReplication:
         press(page, "Remove")
         expect(page.get_by_text("This VM is not replicated.")).to_be_visible()
 
-    def test_a_restore_point_is_gone_back_to_and_tried(self, page: Page, server: Any) -> None:
+    def test_a_restore_point_is_rolled_back_to_and_tested(self, page: Page, server: Any) -> None:
         server.world.replication.append({"id": "100-0", "target": "pve2", "points": 2, "last_sync": 1_000})
         visit(page, "100/replication")
         listed = page.get_by_role("button", name="Restore points on pve2")

@@ -94,7 +94,7 @@ def edit(page: Page, name: str) -> None:
     page.get_by_role("button", name=f"Edit: {name}", exact=True).click()
 
 
-def test_cloud_init_is_told_and_its_drive_made_anew(page: Page, server: Any) -> None:
+def test_cloud_init_is_configured_and_its_drive_regenerated(page: Page, server: Any) -> None:
     server.world.inside_of(100, server.world.guests[100]).settings["ide0"] = (
         "local:100/vm-100-cloudinit.qcow2"
     )
@@ -125,7 +125,7 @@ def test_cloud_init_is_told_and_its_drive_made_anew(page: Page, server: Any) -> 
     expect(row(page, "^User")).to_contain_text("–")
 
 
-def test_a_password_is_never_shown_and_a_guest_without_a_drive_is_told(page: Page, server: Any) -> None:
+def test_a_password_is_never_shown_and_a_missing_drive_is_reported(page: Page, server: Any) -> None:
     visit(page, "100/cloudinit")
     expect(page.get_by_text("The VM has no cloud-init drive")).to_be_visible()
     edit(page, "Password")

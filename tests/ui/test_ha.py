@@ -73,7 +73,7 @@ def test_overview_and_node_say_what_happens_if_a_node_fails(page: Page, server: 
     expect(panel).to_contain_text("VMs under HA wait until the node is back")
 
 
-def test_rules_are_told_in_sentences(page: Page, server: Any) -> None:
+def test_rules_are_shown_as_sentences(page: Page, server: Any) -> None:
     rule = {"rule": "fast", "type": "node-affinity", "resources": "vm:100", "nodes": "pve:2,pve2:1"}
     group = {
         "rule": "ha-group-rack",
@@ -124,7 +124,7 @@ def test_rules_are_added_changed_and_removed(page: Page, server: Any) -> None:
     expect(row).to_have_count(0)
 
 
-def test_vms_are_kept_apart_and_a_refusal_stands_at_its_field(page: Page, server: Any) -> None:
+def test_vms_are_kept_apart_and_a_refusal_is_shown_at_its_field(page: Page, server: Any) -> None:
     server.world.ha.resources = {f"vm:{vmid}": {"state": "started"} for vmid in (100, 101)}
     server.world.ha.rules = [{"rule": "dns", "type": "resource-affinity", "resources": "vm:100,vm:101"}]
     open_tab(page)
@@ -143,7 +143,7 @@ def test_vms_are_kept_apart_and_a_refusal_stands_at_its_field(page: Page, server
     expect(rules.get_by_role("row", name="dns-apart")).to_contain_text("never on the same node")
 
 
-def test_a_guest_that_may_still_run_waits_until_its_node_is_said_to_be_off(page: Page, server: Any) -> None:
+def test_a_guest_that_may_still_run_waits_until_its_node_is_confirmed_off(page: Page, server: Any) -> None:
     lost = {"state": "fence", "kvorum-fencing": {"silent": 60, "unprotected": 1}}
     server.world.ha.resources = {"vm:100": lost}
     guest = open_tab(page).get_by_role("row", name="100 web")
@@ -173,7 +173,7 @@ def test_a_guests_own_menu_manages_it(page: Page, server: Any) -> None:
     assert server.world.ha.resources == {}
 
 
-def test_refusals_and_warnings_stand_in_the_dialog(page: Page, server: Any) -> None:
+def test_refusals_and_warnings_are_shown_in_the_dialog(page: Page, server: Any) -> None:
     server.world.ha.refuse = "HA can't manage vm:100: its disk is on a local storage."
     dialog = manage(page, 100)
     press(dialog, "Add")

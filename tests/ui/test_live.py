@@ -37,7 +37,7 @@ def tree_row(page: Page, name: str) -> Any:
     return page.get_by_role("treeitem").filter(has_text=name)
 
 
-def test_a_change_is_seen_at_once_and_nobody_asked_for_it(page: Page, server: Any, until: Any) -> None:
+def test_a_change_is_shown_at_once_without_polling(page: Page, server: Any, until: Any) -> None:
     world = server.world
     until(lambda: world.streams == 1)
     expect(tree_row(page, "mail")).to_contain_text("stopped")
@@ -68,13 +68,13 @@ def test_the_view_of_a_guest_asks_again_only_when_the_guest_changed(
     assert set(server.world.asked) == {"/nodes/pve2/qemu/102/config", "/nodes/pve2/qemu/102/status/current"}
 
 
-def test_quorum_lost_is_told(page: Page, server: Any) -> None:
+def test_lost_quorum_is_shown(page: Page, server: Any) -> None:
     server.world.online -= {"pve2", "pve3"}
     expect(page.locator(".kv-banners")).to_contain_text("No quorum", timeout=1500)
     expect(tree_row(page, "pve3")).to_contain_text("offline")
 
 
-def test_a_stream_that_breaks_is_taken_up_where_it_broke(page: Page, server: Any, until: Any) -> None:
+def test_a_broken_stream_resumes_where_it_broke(page: Page, server: Any, until: Any) -> None:
     world = server.world
     until(lambda: world.streams == 1)
     world.guests[102]["status"] = "running"
@@ -89,7 +89,7 @@ def test_a_stream_that_breaks_is_taken_up_where_it_broke(page: Page, server: Any
     assert re.fullmatch(rf"{world.epoch}-\d+", world.opened[-1])
 
 
-def test_a_server_that_has_forgotten_is_asked_for_everything(page: Page, server: Any, until: Any) -> None:
+def test_the_page_reloads_all_data_after_a_server_reset(page: Page, server: Any, until: Any) -> None:
     world = server.world
     until(lambda: world.streams == 1)
     page.wait_for_timeout(300)
@@ -101,16 +101,14 @@ def test_a_server_that_has_forgotten_is_asked_for_everything(page: Page, server:
 
 
 @pytest.mark.parametrize("events", ["absent", "cut"])
-def test_without_a_stream_the_page_asks(page: Page, server: Any, events: str) -> None:
+def test_without_a_stream_the_page_polls(page: Page, server: Any, events: str) -> None:
     server.world.events = events
     server.world.guests[102]["status"] = "running"
     expect(tree_row(page, "mail")).to_contain_text("running")
     expect(page.locator(".kv-banners")).to_be_empty()
 
 
-def test_a_stream_that_is_held_back_is_said_and_the_page_asks_slowly(
-    page: Page, server: Any, until: Any
-) -> None:
+def test_a_buffered_stream_is_reported_and_the_page_polls_slowly(page: Page, server: Any, until: Any) -> None:
     world = server.world
     world.events = "held"
     page.clock.install()
@@ -131,7 +129,7 @@ def test_a_stream_that_is_held_back_is_said_and_the_page_asks_slowly(
     expect(banner).to_be_empty()
 
 
-def test_a_tab_that_nobody_sees_gives_its_connection_back(page: Page, server: Any, until: Any) -> None:
+def test_a_hidden_tab_releases_its_connection(page: Page, server: Any, until: Any) -> None:
     world = server.world
     page.clock.install()
     page.reload()

@@ -35,7 +35,7 @@ def sent(server: FakeServer, path: str) -> list[tuple[str, dict[str, str]]]:
     return [(verb, form) for verb, where, form in server.world.requests if where == path]
 
 
-def test_interfaces_are_listed_with_what_they_are_made_of(network: Page) -> None:
+def test_interfaces_are_listed_with_their_settings(network: Page) -> None:
     bridge = row(network, "vmbr0")
     for words in ("Bridge", "eno9", "uplink", "yes"):
         expect(bridge).to_contain_text(words)
@@ -68,9 +68,7 @@ def test_a_bridge_is_made_shown_as_a_difference_and_applied_with_the_pages_confi
     expect(network.locator(".kv-diff")).to_have_count(0)
 
 
-def test_a_page_that_does_not_come_through_is_told_that_the_old_configuration_is_back(
-    network: Page, server: FakeServer
-) -> None:
+def test_a_page_that_cannot_confirm_reports_the_rollback(network: Page, server: FakeServer) -> None:
     server.world.network.reachable = False
     ask(network, "vmbr0", "Remove")
     network.get_by_role("dialog").get_by_role("button", name="Remove").click()
@@ -82,7 +80,7 @@ def test_a_page_that_does_not_come_through_is_told_that_the_old_configuration_is
     expect(network.locator(".kv-diff")).to_be_visible()
 
 
-def test_an_interface_is_changed_and_what_was_emptied_goes(network: Page, server: FakeServer) -> None:
+def test_an_interface_is_changed_and_emptied_fields_are_removed(network: Page, server: FakeServer) -> None:
     ask(network, "vmbr0", "Edit")
     network.get_by_label("Comment").fill("")
     network.get_by_label("MTU").fill("9000")
@@ -99,7 +97,7 @@ def test_an_interface_is_changed_and_what_was_emptied_goes(network: Page, server
     expect(row(network, "vmbr0")).to_contain_text("uplink")
 
 
-def test_what_the_server_says_of_a_field_stands_at_it(network: Page, server: FakeServer) -> None:
+def test_a_field_error_from_the_server_is_shown_at_the_field(network: Page, server: FakeServer) -> None:
     server.world.refuse_settings = {"slaves": "'eno1' is already part of 'vmbr0'"}
     network.get_by_role("button", name="Create", exact=True).click()
     network.get_by_role("menuitem", name="Bond").click()

@@ -47,7 +47,7 @@ def test_a_target_is_added_tested_changed_and_removed(page: Page, server: Any) -
     expect(row).to_have_count(0)
 
 
-def test_a_matcher_chooses_what_goes_to_a_target(page: Page, server: Any) -> None:
+def test_a_matcher_selects_the_notifications_for_a_target(page: Page, server: Any) -> None:
     open_tab(page)
     page.get_by_role("button", name="Add matcher").click()
     dialog = page.get_by_role("dialog")

@@ -27,7 +27,7 @@ def press(page: Page, name: str) -> None:
 
 
 class TestLogin:
-    def test_a_wrong_password_shows_the_servers_sentence_and_the_right_one_gets_in(
+    def test_a_wrong_password_shows_the_servers_message_and_the_right_one_logs_in(
         self, open_page: Any, server: Any
     ) -> None:
         page = open_page()
@@ -143,7 +143,7 @@ class TestTree:
 
 
 class TestStorage:
-    def test_it_stands_under_its_node_with_its_room(self, page: Page, server: Any) -> None:
+    def test_a_storage_is_listed_under_its_node_with_its_usage(self, page: Page, server: Any) -> None:
         server.world.storages = {"local": True, "usb": False}
         row = page.get_by_role("treeitem").filter(has_text="local")
         expect(row).to_contain_text("available")
@@ -228,7 +228,9 @@ class TestGuest:
         ("action", "then"),
         [("Shutdown", "stopped"), ("Reboot", "running"), ("Stop", "stopped"), ("Reset", "running")],
     )
-    def test_going_down_asks_first(self, page: Page, server: Any, action: str, then: str) -> None:
+    def test_shutting_down_asks_for_confirmation(
+        self, page: Page, server: Any, action: str, then: str
+    ) -> None:
         choose_guest(page, "web")
         press(page, action)
         dialog = page.get_by_role("dialog")
@@ -320,7 +322,9 @@ class TestLooks:
         page.reload()
         expect(page.locator("#main h1")).to_have_text("Datacenter")
 
-    def test_dark_by_the_systems_choice_and_light_by_ours(self, open_page: Any, logged_in: Any) -> None:
+    def test_the_theme_follows_the_system_unless_the_user_chooses_one(
+        self, open_page: Any, logged_in: Any
+    ) -> None:
         page = logged_in(open_page(dark=True))
         expect(page.locator("html")).to_have_class(re.compile("pf-v6-theme-dark"))
         assert brightness(page) < 60

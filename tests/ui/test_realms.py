@@ -37,7 +37,7 @@ def test_a_job_syncs_a_realm_and_a_dry_run_says_what_would_change(page: Page, se
     expect(jobs).to_contain_text("There are no sync jobs")
 
 
-def test_without_a_directory_the_button_says_what_is_missing(open_page: Any, logged_in: Any) -> None:
+def test_without_a_directory_the_button_explains_why(open_page: Any, logged_in: Any) -> None:
     page = logged_in(open_page(locale="de-DE"))
     page.get_by_role("tab", name="Realms").click()
     jobs = page.get_by_role("region", name="Synchronisierungsjobs")

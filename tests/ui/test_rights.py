@@ -39,7 +39,7 @@ def places(page: Page) -> list[str]:
 
 
 @pytest.mark.parametrize("place", ["", "node/pve", "guest/100"])
-def test_a_user_with_few_rights_sees_what_is_theirs_and_no_refusal(few: Page, place: str) -> None:
+def test_a_user_with_few_rights_sees_their_guests_and_no_refusal(few: Page, place: str) -> None:
     visit(few, place)
     expect(few.get_by_role("treeitem").filter(has_text="web")).to_be_visible()
     tabs = places(few)
@@ -68,7 +68,7 @@ def test_a_user_with_few_rights_switches_the_own_guest(few: Page, server: Any) -
     assert server.world.tasks[-1].type == "qmreboot"
 
 
-def test_an_empty_list_does_not_claim_what_the_user_cannot_know(
+def test_an_empty_list_does_not_claim_that_hidden_objects_are_absent(
     open_page: Any, logged_in: Any, server: Any
 ) -> None:
     server.world.granted = {"/vms/100": dict.fromkeys(VM_USER, 1)}
@@ -104,7 +104,7 @@ def test_an_auditor_finds_no_button_that_would_be_refused(auditor: Page, guest: 
     expect(auditor.get_by_role("tooltip")).to_have_text(f"{NEED} VM.Migrate for this.")
 
 
-def test_who_may_create_no_guest_is_told_so(auditor: Page) -> None:
+def test_a_user_who_may_not_create_guests_gets_an_explanation(auditor: Page) -> None:
     button = auditor.get_by_role("button", name="Create VM")
     expect(button).to_be_disabled()
     button.focus()

@@ -28,7 +28,7 @@ def press(page: Page, name: str) -> None:
     page.get_by_role("dialog").get_by_role("button", name=name, exact=True).click()
 
 
-def test_a_file_is_uploaded_as_what_it_is(page: Page, server: Any, content: Any) -> None:
+def test_a_file_is_uploaded_with_its_content_type(page: Page, server: Any, content: Any) -> None:
     content.get_by_role("button", name="Upload").click()
     file = {"name": "noble-cloudimg.img", "mimeType": "", "buffer": b"QFI\xfb" + bytes(1000)}
     page.locator("#file").set_input_files(files=[file])  # type: ignore[list-item]
@@ -40,7 +40,7 @@ def test_a_file_is_uploaded_as_what_it_is(page: Page, server: Any, content: Any)
     assert (form["checksum"], form["checksum-algorithm"]) == (SHA, "sha256")
 
 
-def test_a_name_that_would_be_refused_is_said_before_the_file_is_sent(page: Page, content: Any) -> None:
+def test_an_invalid_name_is_reported_before_the_file_is_sent(page: Page, content: Any) -> None:
     content.get_by_role("button", name="Upload").click()
     file = {"name": "haos.qcow2.xz", "mimeType": "", "buffer": bytes(9)}
     page.locator("#file").set_input_files(files=[file])  # type: ignore[list-item]
@@ -68,7 +68,7 @@ def test_an_upload_is_seen_everywhere_and_stopped(page: Page, content: Any) -> N
     expect(content.get_by_text("big.iso")).to_have_count(0)
 
 
-def test_a_refused_upload_says_why_and_is_sent_again(page: Page, content: Any) -> None:
+def test_a_refused_upload_shows_why_and_can_be_retried(page: Page, content: Any) -> None:
     said = {"data": None, "message": "storage 'local' is full"}
     page.route(re.compile("/upload$"), lambda route: route.fulfill(status=500, json=said))
     content.get_by_role("button", name="Upload").click()
@@ -102,7 +102,7 @@ def test_a_file_is_fetched_from_an_address(
     assert form["url"] == sent
 
 
-def test_a_text_that_is_no_checksum_is_said_at_once(page: Page, content: Any) -> None:
+def test_an_invalid_checksum_is_reported_at_once(page: Page, content: Any) -> None:
     content.get_by_role("button", name="Download from URL").click()
     page.locator("#url").fill("https://example.org/a.iso")
     page.locator("#checksum").fill("abc")
@@ -136,7 +136,7 @@ def test_a_backup_shows_its_notes_its_protection_and_its_last_test(
     expect(backup.get_by_role("button")).to_have_count(0)
 
 
-def test_who_may_only_look_is_offered_nothing_else(open_page: Any, logged_in: Any, server: Any) -> None:
+def test_a_read_only_user_is_offered_no_actions(open_page: Any, logged_in: Any, server: Any) -> None:
     server.world.granted = AUDITOR
     server.world.storages = {"local": True}
     page = logged_in(open_page())

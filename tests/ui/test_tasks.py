@@ -36,7 +36,7 @@ def test_a_guests_tasks_are_found_on_all_nodes_and_filtered(page: Page, server: 
 
 @pytest.mark.parametrize("offline", [False, True])
 @pytest.mark.parametrize("tab", ["tasks", "summary"])
-def test_tasks_of_a_node_that_does_not_answer_are_said_to_be_missing(
+def test_tasks_of_a_silent_node_are_reported_as_missing(
     page: Page, server: Any, tab: str, offline: bool
 ) -> None:
     page.route("**/cluster/tasks", lambda route: route.fulfill(json={"data": []}))
@@ -52,7 +52,7 @@ def test_tasks_of_a_node_that_does_not_answer_are_said_to_be_missing(
     expect(main).not_to_contain_text("No task of this VM has run yet")
 
 
-def test_nothing_moves_without_end_for_who_wants_less_motion(page: Page, server: Any) -> None:
+def test_reduced_motion_stops_endless_animations(page: Page, server: Any) -> None:
     now = int(time.time())
     task = Task(f"UPID:pve:1:1:{now:08X}:qmclone:100:root@pam:", "pve", "qmclone", "100", now, [])
     server.world.tasks.append(task)

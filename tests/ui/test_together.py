@@ -12,7 +12,7 @@ from test_guest import choose, inside, press, visit, wait_until
 pytestmark = pytest.mark.timeout(60)
 
 
-def test_what_somebody_else_has_saved_is_shown_before_it_is_replaced(page: Page, server: Any) -> None:
+def test_another_users_change_is_shown_before_it_is_replaced(page: Page, server: Any) -> None:
     visit(page, "100/options")
     page.get_by_role("button", name="Edit: Notes").click()
     page.locator("#description").fill("mine")
@@ -26,9 +26,7 @@ def test_what_somebody_else_has_saved_is_shown_before_it_is_replaced(page: Page,
     assert inside(server).settings["description"] == "mine"
 
 
-def test_a_save_that_comes_at_the_same_moment_is_refused_and_keeps_what_was_typed(
-    page: Page, server: Any
-) -> None:
+def test_a_concurrent_save_is_refused_and_keeps_the_input(page: Page, server: Any) -> None:
     visit(page, "100/options")
     page.get_by_role("button", name="Edit: Name").click()
     page.locator("#name").fill("shop")

@@ -112,7 +112,7 @@ def test_an_action_that_nobody_answers_is_not_called_refused(page: Page) -> None
         (596, "Node pve does not answer."),
     ],
 )
-def test_silence_is_said_in_words_in_a_dialog(page: Page, status: int, said: str) -> None:
+def test_a_dialog_reports_a_server_that_does_not_answer(page: Page, status: int, said: str) -> None:
     visit(page, "guest/100/options")
 
     def answer(route: Route) -> None:
@@ -129,7 +129,7 @@ def test_silence_is_said_in_words_in_a_dialog(page: Page, status: int, said: str
     page.unroute_all()
 
 
-def test_an_expired_session_is_said_in_the_readers_language(
+def test_an_expired_session_is_reported_in_the_users_language(
     open_page: Any, logged_in: Any, server: Any
 ) -> None:
     page = logged_in(open_page(locale="de-DE"))

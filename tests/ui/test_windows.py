@@ -66,7 +66,7 @@ def show_log(page: Page, server: Any, vmid: int) -> tuple[Task, Any]:
     return task, log
 
 
-def test_ten_windows_live_two_of_them_with_a_running_log_and_closing_disturbs_none(
+def test_ten_windows_stay_live_with_two_running_logs_while_some_close(
     page: Page, windows: Windows, server: Any
 ) -> None:
     world = server.world
@@ -84,7 +84,7 @@ def test_ten_windows_live_two_of_them_with_a_running_log_and_closing_disturbs_no
     assert world.opened.count("") == 1
 
 
-def test_when_the_window_that_reads_closes_another_goes_on_where_it_was(
+def test_another_window_resumes_the_stream_when_its_reader_closes(
     page: Page, windows: Windows, server: Any
 ) -> None:
     world = server.world
@@ -113,9 +113,7 @@ def test_a_window_that_hangs_loses_the_stream_to_another(page: Page, windows: Wi
     all_hear(server, [other, page], "stopped")
 
 
-def test_a_server_that_comes_again_is_heard_in_every_window(
-    page: Page, windows: Windows, server: Any
-) -> None:
+def test_every_window_reconnects_when_the_server_returns(page: Page, windows: Windows, server: Any) -> None:
     pages = [page, *windows(3)]
     server.world.events = "cut"
     until(page, lambda: server.world.streams == 0)
@@ -125,7 +123,7 @@ def test_a_server_that_comes_again_is_heard_in_every_window(
     all_hear(server, pages, "stopped")
 
 
-def test_who_logs_out_and_in_does_so_in_every_window(page: Page, windows: Windows, server: Any) -> None:
+def test_logout_and_login_apply_to_every_window(page: Page, windows: Windows, server: Any) -> None:
     pages = [page, *windows(3)]
     pages[1].get_by_role("button", name="root@pam").click()
     pages[1].get_by_role("menuitem", name="Log out").click()
@@ -138,7 +136,7 @@ def test_who_logs_out_and_in_does_so_in_every_window(page: Page, windows: Window
     until(page, lambda: server.world.streams == 1)
 
 
-def test_an_expired_ticket_is_said_in_every_window(page: Page, windows: Windows, server: Any) -> None:
+def test_an_expired_ticket_is_reported_in_every_window(page: Page, windows: Windows, server: Any) -> None:
     pages = [page, *windows(3)]
     until(page, lambda: server.world.streams == 1)
     server.world.requests.clear()
@@ -149,7 +147,7 @@ def test_an_expired_ticket_is_said_in_every_window(page: Page, windows: Windows,
     assert len(renewals) <= 2, "each refusal delays the next login"
 
 
-def test_more_logs_than_may_be_streamed_grow_too(page: Page, windows: Windows, server: Any) -> None:
+def test_logs_beyond_the_stream_limit_are_updated_too(page: Page, windows: Windows, server: Any) -> None:
     followed = [
         show_log(one, server, vmid) for one, vmid in zip(windows(4), (100, 101, 110, 102), strict=True)
     ]

@@ -70,7 +70,7 @@ async def test_a_ticket_renews_itself_and_not_another_users(world: World) -> Non
         await world.login("joe@pve", str(second["ticket"]))
 
 
-async def test_roots_session_is_renewed_over_a_join_and_nobody_elses_is(world: World) -> None:
+async def test_only_roots_session_survives_a_join(world: World) -> None:
     """A join replaces the node's store with the cluster's, including keys and users."""
     await world.call("PUT", "/access/password", userid="joe@pve", password="correct horse")
     root = str((await world.login("root@pam", PASSWORD))["ticket"])
@@ -131,7 +131,7 @@ async def test_a_removed_user_leaves_nothing_behind(world: World) -> None:
 
 
 @pytest.mark.parametrize("text", ["a:b", "100%", "%3A", "#1;2,3", "Grüße 👋", "a\\b", "=x", "!"])
-async def test_what_a_user_and_a_token_are_given_is_read_again(world: World, text: str) -> None:
+async def test_settings_of_a_user_and_a_token_are_read_back(world: World, text: str) -> None:
     latest = 10**15 - 1
     await world.call(
         "POST", "/access/users", userid="ann@pve", comment=text, firstname=text, lastname=text, expire=latest
@@ -170,7 +170,7 @@ async def test_a_tokens_value_is_shown_once_and_kept_as_a_hash(world: World) -> 
         world.authentication.identify(Credentials(token=f"joe@pve!ci={made['value']}"), changes=False)
 
 
-async def test_a_user_looks_after_its_own_tokens_and_nobody_elses(world: World) -> None:
+async def test_a_user_manages_only_its_own_tokens(world: World) -> None:
     await world.call("POST", "/access/users", userid="ann@pve")
     await world.call("POST", "/access/users/joe@pve/token/mine", JOE)
     assert [row["tokenid"] for row in await world.call("GET", "/access/users/joe@pve/token", JOE)] == ["mine"]  # type: ignore[attr-defined]
@@ -194,7 +194,7 @@ async def test_a_user_looks_after_its_own_tokens_and_nobody_elses(world: World) 
         ("PUT", "/access/password", {"userid": "root@pam", "password": "battery staple"}),
     ],
 )
-async def test_who_looks_after_all_users_does_not_become_root_by_that(
+async def test_managing_all_users_does_not_make_a_user_root(
     world: World, verb: str, path: str, parameters: dict[str, object]
 ) -> None:
     await world.call("PUT", "/access/password", userid="joe@pve", password="correct horse")
@@ -206,7 +206,7 @@ async def test_who_looks_after_all_users_does_not_become_root_by_that(
     assert {name: text(world, name) for name in before} == before
 
 
-async def test_lists_show_only_what_the_caller_may_see(world: World) -> None:
+async def test_lists_are_filtered_by_the_callers_rights(world: World) -> None:
     for group in ("ops", "dev"):
         await world.call("POST", "/access/groups", groupid=group)
     await world.call("POST", "/access/users", userid="ann@pve", groups="ops")
@@ -220,7 +220,7 @@ async def test_lists_show_only_what_the_caller_may_see(world: World) -> None:
     assert [row["groupid"] for row in await world.call("GET", "/access/groups", JOE)] == ["ops"]  # type: ignore[attr-defined]
 
 
-async def test_who_looks_after_one_group_makes_users_in_it_and_in_no_other(world: World) -> None:
+async def test_a_group_manager_creates_users_only_in_that_group(world: World) -> None:
     """The admin guide's example of delegated user management."""
     for group in ("customers", "admins"):
         await world.call("POST", "/access/groups", groupid=group)
@@ -250,7 +250,7 @@ async def test_groups_given_twice_are_refused_instead_of_half_checked(world: Wor
         await world.caller.call(match, JOE, given)
 
 
-async def test_who_allocates_passes_on_no_more_than_it_has(world: World) -> None:
+async def test_a_user_who_may_allocate_grants_only_its_own_privileges(world: World) -> None:
     await world.call("POST", "/access/users", userid="ann@pve")
     await world.call("PUT", "/access/acl", path="/vms/100", roles="PVEVMAdmin", users="joe@pve")
     await world.call("PUT", "/access/acl", JOE, path="/vms/100", roles="PVEVMUser", users="ann@pve")
@@ -278,7 +278,7 @@ async def test_wrong_entries_of_the_list_are_refused_by_name(world: World) -> No
         assert list(caught.value.errors) == [parameter]
 
 
-async def test_roles_can_be_made_changed_and_removed_but_built_in_ones(world: World) -> None:
+async def test_only_custom_roles_can_be_created_changed_and_removed(world: World) -> None:
     await world.call("POST", "/access/roles", roleid="Starter", privs="VM.PowerMgmt, VM.Audit")
     await world.call("PUT", "/access/roles/Starter", privs="VM.Console", append=1)
     held = await world.call("GET", "/access/roles/Starter")
@@ -329,7 +329,7 @@ async def test_nobody_gets_rights_on_a_guest_by_putting_it_into_an_own_pool(worl
         await world.call("PUT", "/pools", JOE, poolid="mine", storage="local")
 
 
-async def test_permissions_are_told_with_their_propagation(world: World) -> None:
+async def test_permissions_are_listed_with_their_propagation(world: World) -> None:
     await world.call(
         "PUT", "/access/acl", path="/vms/100", roles="PVETemplateUser", users="joe@pve", propagate=0
     )
@@ -397,7 +397,7 @@ async def totp(world: World) -> pyotp.TOTP:
     return made
 
 
-async def test_a_second_factor_is_asked_for_as_clients_know_it(world: World, totp: pyotp.TOTP) -> None:
+async def test_the_second_factor_challenge_has_the_known_format(world: World, totp: pyotp.TOTP) -> None:
     first = await world.login("joe@pve", "correct horse")
     assert first["NeedTFA"] == 1 and "cap" not in first
     challenge = str(first["ticket"])
@@ -492,7 +492,7 @@ async def test_factors_are_listed_without_their_secret_changed_and_removed(
         ("otpauth://totp/x?secret=!!!&period=0", "000000", "totp"),
     ],
 )
-async def test_a_generator_is_added_only_when_it_is_shown_to_work(
+async def test_a_totp_generator_is_added_only_with_a_valid_code(
     world: World, uri: str, value: str, parameter: str
 ) -> None:
     with pytest.raises(ParameterError) as caught:
@@ -551,6 +551,6 @@ async def test_every_change_is_in_the_audit_log_and_no_secret(world: World, tmp_
 
 
 @given(st.text(max_size=80), st.sampled_from(["", "otpauth://totp/", "otpauth://totp/x?secret=AAAA&"]))
-def test_any_text_is_a_generator_or_none(text: str, prefix: str) -> None:
+def test_any_text_is_parsed_as_a_generator_or_refused(text: str, prefix: str) -> None:
     found = read_uri(prefix + text)
     assert found is None or found.interval >= 10

@@ -16,7 +16,7 @@ def note(log: AuditLog, **parameters: str) -> None:
     log.note(JOE, "POST", "/nodes/n1/qemu", parameters, 200, "UPID:n1:0:0:0:qmcreate:100:joe@pve!ci:")
 
 
-def test_a_line_says_who_from_where_what_and_which_task(tmp_path: Path) -> None:
+def test_a_line_has_user_address_action_and_task(tmp_path: Path) -> None:
     log = AuditLog(tmp_path / "log" / "audit.log", lambda: 1_800_000_000.25)
     note(log, vmid="100", cipassword="hunter2", name="x" * 1000)
     (line,) = (tmp_path / "log" / "audit.log").read_text().splitlines()
@@ -52,7 +52,7 @@ def test_it_is_moved_away_when_large_and_a_bounded_number_is_kept(
     assert "149" in "".join((tmp_path / n).read_text() for n in ("audit.log.1", *names[:1]))
 
 
-def test_a_file_that_cannot_be_written_is_said_and_hinders_nothing(
+def test_an_unwritable_file_is_reported_and_blocks_nothing(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     (tmp_path / "elsewhere").write_text("")

@@ -40,7 +40,7 @@ def test_a_ticket_names_its_user_on_every_node_with_the_same_keys(
     assert elsewhere.identify(Credentials(ticket=ticket), changes=False) == Identity("root@pam")
 
 
-def test_keys_are_those_of_the_store_as_it_is_also_when_it_has_become_another(
+def test_keys_follow_the_store_even_when_it_is_replaced(
     authentication: Authentication, store: MemoryStore, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A join or a leave replaces the database, and its version numbers restart."""
@@ -71,7 +71,7 @@ def other_keys() -> dict[str, bytes]:
     }
 
 
-def test_nothing_sent_is_nobody(authentication: Authentication) -> None:
+def test_a_request_without_credentials_has_no_identity(authentication: Authentication) -> None:
     assert authentication.identify(Credentials(), changes=False) is None
 
 
@@ -114,7 +114,7 @@ def test_a_change_needs_the_csrf_token_of_the_same_user(authentication: Authenti
         assert str(caught.value) == "Permission denied - invalid csrf token"
 
 
-def test_a_nodes_word_counts_for_a_minute_and_is_no_login(
+def test_a_node_ticket_is_valid_for_a_minute_and_is_no_login(
     authentication: Authentication, clock: Clock
 ) -> None:
     word = authentication.node_ticket("n2", CALL)
@@ -138,7 +138,7 @@ def test_a_nodes_word_counts_for_a_minute_and_is_no_login(
         NodeCall("n1", "POST", "/kvorum/nodes/n1/incoming/101/check"),
     ],
 )
-def test_a_nodes_word_is_good_for_one_call_only(
+def test_a_node_ticket_is_valid_for_one_call_only(
     authentication: Authentication, other: NodeCall | None
 ) -> None:
     word = authentication.node_ticket("n2", CALL)
@@ -159,7 +159,7 @@ async def test_only_nodes_that_the_cluster_lists_may_call(
     assert found is not None and found.node == "gone"
 
 
-def test_a_node_that_was_renamed_may_ask_by_its_old_name_how_it_is_called(
+def test_a_renamed_node_may_ask_for_its_new_name_under_its_old_one(
     authentication: Authentication,
 ) -> None:
     call = NodeCall("n1", "GET", "/kvorum/cluster/configuration")
@@ -167,7 +167,7 @@ def test_a_node_that_was_renamed_may_ask_by_its_old_name_how_it_is_called(
     assert authentication.identify(word, changes=False, call=call) is not None
 
 
-def test_a_users_ticket_is_no_nodes_word(authentication: Authentication) -> None:
+def test_a_user_ticket_is_not_a_node_ticket(authentication: Authentication) -> None:
     ticket, _ = authentication.issue("node@pam")
     with pytest.raises(AuthenticationError):
         authentication.identify(Credentials(node_ticket=ticket), changes=False)
@@ -206,7 +206,7 @@ def test_without_keys_no_ticket_is_issued_or_believed() -> None:
         bare.identify(Credentials(ticket="PVE:root@pam:00000000::AAAA"), changes=False)
 
 
-def test_root_may_everything_and_others_nothing_yet() -> None:
+def test_root_may_do_everything_and_others_nothing_by_default() -> None:
     authority = AccessAuthority(MemoryStore())
     assert authority.allowed(Identity("root@pam"), "/vms/100", "VM.Audit")
     assert not authority.allowed(Identity("root@pam", token="t"), "/vms/100", "VM.Audit")
@@ -216,7 +216,7 @@ def test_root_may_everything_and_others_nothing_yet() -> None:
 SPICE = SpiceTicket(100, "n1", "0123456789abcdef")
 
 
-def test_a_spice_ticket_is_a_hosts_name_in_lower_case_that_says_where_to(
+def test_a_spice_ticket_is_a_lower_case_host_name_that_names_its_target(
     authentication: Authentication,
 ) -> None:
     ticket = authentication.spice_ticket(SpiceTicket(100, "N1", SPICE.session))
@@ -230,14 +230,12 @@ def test_a_spice_ticket_is_a_hosts_name_in_lower_case_that_says_where_to(
 @pytest.mark.parametrize(
     ("part", "other"), [(":100:", ":101:"), (":n1:", ":n2:"), ("0123456789abcdef", "0123456789abcdee")]
 )
-def test_a_spice_ticket_that_was_changed_is_none(
-    authentication: Authentication, part: str, other: str
-) -> None:
+def test_a_modified_spice_ticket_is_invalid(authentication: Authentication, part: str, other: str) -> None:
     ticket = authentication.spice_ticket(SPICE)
     assert authentication.spice_ticket_of(ticket.replace(part, other)) is None
 
 
-def test_a_spice_ticket_ages(authentication: Authentication, clock: Clock) -> None:
+def test_a_spice_ticket_expires(authentication: Authentication, clock: Clock) -> None:
     ticket = authentication.spice_ticket(SPICE)
     clock.now += 40 + 300
     assert authentication.spice_ticket_of(ticket) == SPICE
@@ -250,11 +248,11 @@ def test_a_spice_ticket_ages(authentication: Authentication, clock: Clock) -> No
 @pytest.mark.parametrize(
     "text", ["", "pvespiceproxy:", "pvespiceproxy:0:100:n1:00:aa", "www.example", "a" * 5000]
 )
-def test_what_is_no_spice_ticket_is_none(authentication: Authentication, text: str) -> None:
+def test_a_malformed_spice_ticket_is_invalid(authentication: Authentication, text: str) -> None:
     assert authentication.spice_ticket_of(text) is None
 
 
-def test_other_tickets_are_no_spice_tickets_and_it_is_none_of_them(
+def test_spice_tickets_and_other_tickets_are_not_interchangeable(
     authentication: Authentication,
 ) -> None:
     ticket = authentication.spice_ticket(SPICE)

@@ -35,7 +35,7 @@ def test_the_admin_role_changes_neither_the_system_nor_rights() -> None:
 
 
 @pytest.mark.parametrize("role", sorted(MUST))
-def test_a_role_has_what_the_manual_says_and_nothing_of_another_area(role: str) -> None:
+def test_a_role_has_the_manuals_privileges_and_none_of_another_area(role: str) -> None:
     assert BUILT_IN[role] >= MUST[role]
     if role != "PVEUserAdmin":  # users are in groups and realms
         areas = {name.split(".")[0] for name in MUST[role]}

@@ -78,7 +78,7 @@ async def test_the_secret_is_in_priv_alone_and_goes_with_the_realm(
     assert store.read("priv/realm/corp.pw") is None
 
 
-async def test_a_server_with_a_strange_certificate_gets_no_password(
+async def test_a_server_with_an_untrusted_certificate_gets_no_password(
     world: World, server: slapd.Slapd, tmp_path: Path
 ) -> None:
     other = tmp_path / "other.pem"

@@ -53,7 +53,7 @@ CONFIG = st.builds(
 
 
 @given(CONFIG)
-def test_user_cfg_reads_back_what_it_wrote(config: UserConfig) -> None:
+def test_user_cfg_survives_a_round_trip(config: UserConfig) -> None:
     assert UserConfig.parse(config.render()) == config
 
 
@@ -117,7 +117,7 @@ def test_a_broken_line_is_kept_and_grants_nothing(line: str) -> None:
     assert not config.grants and not config.users["joe@pve"].tokens
 
 
-def test_a_name_nobody_can_have_does_not_void_the_line_for_others() -> None:
+def test_an_invalid_name_does_not_void_the_line_for_others() -> None:
     text = "user:root@pam:1:0::::::\n\ngroup:ops:joe,joe@pve::\n\nacl:1:/vms:@ops,x!y:NoAccess:\n"
     config = UserConfig.parse(text)
     assert config.render() == text
@@ -131,13 +131,13 @@ def test_a_second_line_for_one_name_does_not_replace_the_first() -> None:
     assert config.others == ("user:joe@pve:1:0:::::",)
 
 
-def test_fields_behind_those_known_stay() -> None:
+def test_unknown_trailing_fields_are_kept() -> None:
     text = "user:joe@pve:1:0::::::later:\nuser:root@pam:1:0::::::\n"
     assert UserConfig.parse(text).render() == text
 
 
 @given(st.dictionaries(WORD, st.from_regex(r"\$[A-Za-z0-9$,=/+]{1,40}", fullmatch=True), max_size=4))
-def test_shadow_and_token_files_read_back_what_they_wrote(secrets: dict[str, str]) -> None:
+def test_shadow_and_token_files_survive_a_round_trip(secrets: dict[str, str]) -> None:
     assert Shadow.parse(Shadow(secrets).render()).secrets == secrets
     tokens = {f"{name}@pve!t1": kept for name, kept in secrets.items()}
     assert TokenSecrets.parse(TokenSecrets(tokens).render()).secrets == tokens
@@ -174,7 +174,7 @@ def test_a_tokens_secret_is_kept_as_a_hash_and_a_bare_one_is_understood() -> Non
         max_size=3,
     )
 )
-def test_tfa_cfg_reads_back_what_it_wrote(users: dict[str, UserFactors]) -> None:
+def test_tfa_cfg_survives_a_round_trip(users: dict[str, UserFactors]) -> None:
     config = TfaConfig(users, {"webauthn": {"rp": "x"}})
     assert TfaConfig.parse(config.render()) == config
 
@@ -192,7 +192,7 @@ def test_a_factor_of_a_kind_we_cannot_check_is_asked_for_all_the_same() -> None:
     assert '{"entry":{"cred":"AA"},"id":"x"' in config.render()
 
 
-def test_domains_cfg_keeps_what_it_does_not_know() -> None:
+def test_domains_cfg_keeps_unknown_settings() -> None:
     text = "ldap: office\n\tserver1 ldap.example.org\n\tdefault 1\n\npam: pam\n\tcomment System\n\npve: pve\n"
     config = RealmConfig.parse(text)
     assert config.render() == text
@@ -242,7 +242,7 @@ def test_any_text_of_domains_cfg_settles(text: str) -> None:
 @pytest.mark.parametrize(
     "name", ["joe", "@pve", "a b@pve", "a:b@pve", "a/b@pve", "a!b@pve", "x" * 62 + "@pve"]
 )
-def test_no_user_is_called_so(name: str) -> None:
+def test_invalid_user_names_are_refused(name: str) -> None:
     with pytest.raises(ValueError, match="does not look like a valid user name"):
         names.user_id(name)
 

@@ -134,7 +134,7 @@ def identifier(key: tuple[str, str]) -> str:
 
 
 @pytest.mark.parametrize("key", BOTH, ids=identifier)
-def test_a_method_is_open_to_those_the_schema_lets_in(key: tuple[str, str]) -> None:
+def test_a_method_admits_the_callers_that_the_schema_admits(key: tuple[str, str]) -> None:
     permissions, _ = SCHEMA[key]
     method = METHODS[key]
     if permissions is None:  # without an expression, only root itself may call it
@@ -152,7 +152,7 @@ def test_a_method_is_open_to_those_the_schema_lets_in(key: tuple[str, str]) -> N
 
 
 @pytest.mark.parametrize("key", BOTH, ids=identifier)
-def test_a_token_may_call_what_the_schema_lets_tokens_call(key: tuple[str, str]) -> None:
+def test_a_token_may_call_the_methods_that_the_schema_allows_for_tokens(key: tuple[str, str]) -> None:
     permissions, tokens = SCHEMA[key]
     if permissions is None:
         return  # only root itself, no token
@@ -160,17 +160,17 @@ def test_a_token_may_call_what_the_schema_lets_tokens_call(key: tuple[str, str])
     assert let_in(METHODS[key], whole, Identity(CALLER, token="tok")) is bool(tokens)
 
 
-def test_the_matrix_covers_this_rooms_core() -> None:
+def test_the_matrix_covers_the_core_methods_of_access() -> None:
     access = {key for key in BOTH if key[1].startswith(("/access", "/pools"))}
     assert len(access) >= 40
 
 
-def test_methods_the_schema_does_not_know_lie_under_kvorum() -> None:
+def test_methods_outside_the_schema_are_under_kvorum() -> None:
     ours = {key for key in METHODS.keys() - SCHEMA.keys() if not key[1].startswith("/kvorum/")}
     assert ours == set()
 
 
-def test_own_methods_are_open_to_nodes_or_to_whom_they_name() -> None:
+def test_own_methods_without_a_privilege_check_are_listed() -> None:
     """Lists Kvorum's own methods that need no privilege. A new one must be added here deliberately."""
     nobody = config(frozenset())
     open_to_all = {
@@ -200,6 +200,6 @@ def test_own_methods_are_open_to_nodes_or_to_whom_they_name() -> None:
     }
 
 
-def test_changes_are_carried_out_where_they_can_be_written_down() -> None:
+def test_changes_run_where_they_can_be_audited() -> None:
     wrong = [identifier(key) for key, m in METHODS.items() if m.verb != "GET" and not m.protected]
     assert wrong == []

@@ -43,7 +43,7 @@ def test_nothing_granted_is_nothing_allowed() -> None:
     assert names(config(), "/") == names(config(), "/vms/100") == set()
 
 
-def test_rights_propagate_to_what_lies_below() -> None:
+def test_rights_propagate_to_paths_below() -> None:
     given = config(("/vms", JOE, "PVETemplateUser"))
     assert names(given, "/vms/100") == names(given, "/vms") == {"VM.Audit", "VM.Clone"}
     assert names(given, "/") == names(given, "/vmsx") == names(given, "/storage/vms") == set()
@@ -57,7 +57,7 @@ def test_without_propagation_they_hold_on_their_own_path_only() -> None:
     assert set(held.values()) == {False}
 
 
-def test_what_stands_nearer_replaces_what_is_inherited() -> None:
+def test_a_nearer_entry_replaces_inherited_rights() -> None:
     given = config(("/", JOE, "Administrator"), ("/vms/100", JOE, "PVEPoolUser"))
     assert names(given, "/vms/100") == {"Pool.Audit"}
     assert names(given, "/vms/101") == set(PRIVILEGES)
@@ -113,7 +113,7 @@ POOLS = {
 }
 
 
-def test_a_pools_rights_are_its_members_too() -> None:
+def test_a_pools_rights_apply_to_its_members() -> None:
     given = config(("/pool/web", JOE, "PVEVMUser"), ("/pool/shared", JOE, "PVEDatastoreUser"), pools=POOLS)
     assert names(given, "/vms/100") == set(BUILT_IN["PVEVMUser"])
     assert names(given, "/vms/300") == names(given, "/vms") == set()
@@ -167,14 +167,14 @@ def test_root_has_everything_and_its_tokens_as_they_are_made() -> None:
         (User(), ""),
     ],
 )
-def test_who_is_gone_disabled_or_expired_has_nothing(user: User, who: str) -> None:
+def test_a_removed_disabled_or_expired_user_has_no_rights(user: User, who: str) -> None:
     assert (
         names(config(("/", JOE, "Administrator"), ("/", "@ops", "Administrator"), user=user), "/", who)
         == set()
     )
 
 
-def test_what_is_cached_ends_when_a_user_expires() -> None:
+def test_cached_rights_end_when_a_user_expires() -> None:
     permissions = Permissions(config(("/", JOE, "PVEAuditor"), user=User(expire=int(NOW) + 1)))
     assert permissions.of(JOE, NOW).permissions("/")
     assert not permissions.of(JOE, NOW + 1).permissions("/")
@@ -186,7 +186,7 @@ def test_an_own_role_cannot_take_a_built_in_ones_place_or_hold_unknown_privilege
     assert all_roles(given)["Mine"] == {"Sys.Audit"}
 
 
-def test_a_role_there_is_not_grants_nothing() -> None:
+def test_an_unknown_role_grants_nothing() -> None:
     assert names(config(("/", JOE, "Vanished")), "/") == set()
 
 

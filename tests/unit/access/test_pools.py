@@ -66,7 +66,7 @@ async def test_pools_are_listed_for_those_who_may_audit_them(world: World) -> No
     assert await members(world, "dev", JOE) == ["qemu/100", "storage/n1/local"]
 
 
-async def test_the_clusters_list_shows_what_the_caller_may_see_with_its_pool(world: World) -> None:
+async def test_the_clusters_list_shows_permitted_resources_with_their_pool(world: World) -> None:
     nobody = ids(await world.call("GET", "/cluster/resources", JOE))
     assert nobody == ["node/n1"]
     await world.call("PUT", "/access/acl", path="/pool/dev", roles="PVEAuditor", users="joe@pve")

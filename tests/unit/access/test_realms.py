@@ -48,7 +48,7 @@ def test_our_service_of_pam_is_asked_where_there_is_one(tmp_path: Path) -> None:
     assert pam_service(tmp_path) == "kvorum"
 
 
-async def test_a_system_password_that_cannot_be_set_is_said_without_the_password() -> None:
+async def test_a_failure_to_set_a_system_password_is_reported_without_the_password() -> None:
     with pytest.raises(KvorumError) as caught:
         await PamRealm("other").change_password("nobody-by-this-name", "hunter2-hunter2", "root@pam")
     assert "hunter2" not in str(caught.value)

@@ -35,7 +35,7 @@ def end(store: MemoryStore, clock: Clock, user: str = "joe@pve") -> None:
     asyncio.run(end_sessions(store, user, who="root@pam", clock=clock))
 
 
-def test_old_tickets_count_no_more_and_can_not_be_renewed(
+def test_old_tickets_are_invalid_and_cannot_be_renewed(
     authentication: Authentication, store: MemoryStore, clock: Clock
 ) -> None:
     old, other = authentication.issue("joe@pve")[0], authentication.issue("root@pam")[0]
@@ -49,7 +49,7 @@ def test_old_tickets_count_no_more_and_can_not_be_renewed(
     assert authentication.ticket_user(authentication.issue("joe@pve")[0]) == "joe@pve"
 
 
-def test_who_logs_in_at_a_node_whose_clock_is_behind_is_let_in(
+def test_a_login_succeeds_at_a_node_whose_clock_is_behind(
     authentication: Authentication, store: MemoryStore, clock: Clock
 ) -> None:
     end(store, clock)
@@ -69,7 +69,7 @@ def test_a_console_outlives_its_ticket_and_ends_with_its_user(
     assert not authentication.still_valid(sent, joe)
 
 
-def test_the_file_forgets_what_no_ticket_remembers(store: MemoryStore, clock: Clock) -> None:
+def test_the_file_drops_entries_older_than_any_ticket(store: MemoryStore, clock: Clock) -> None:
     end(store, clock, "old@pve")
     clock.now += 10_000
     end(store, clock)

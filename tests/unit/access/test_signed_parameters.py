@@ -66,7 +66,7 @@ def test_the_parameters_of_a_call_are_those_that_were_signed(authentication: Aut
         authentication.check_parameters(another, PAIRS, needed=True, once=True)
 
 
-def test_a_change_counts_once(authentication: Authentication, clock: Clock) -> None:
+def test_a_signed_change_cannot_be_replayed(authentication: Authentication, clock: Clock) -> None:
     sent = said(authentication)
     authentication.check_parameters(sent, PAIRS, needed=True, once=True)
     with pytest.raises(AuthenticationError, match="sent twice"):

@@ -73,7 +73,7 @@ def test_an_ipv6_address_counts_as_its_network(address: str, network: str) -> No
     assert network_of(address) == network
 
 
-async def test_who_guesses_from_many_addresses_is_slowed_down_too(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_guessing_from_many_addresses_is_throttled_too(monkeypatch: pytest.MonkeyPatch) -> None:
     slept: list[float] = []
 
     async def sleep(seconds: float) -> None:

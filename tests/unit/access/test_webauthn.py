@@ -177,7 +177,7 @@ async def test_a_disabled_or_removed_key_is_not_asked_for(world: World) -> None:
         ("id=localhost", "http://localhost:8006", True),
     ],
 )
-async def test_the_option_says_which_pages_belong_to_the_site(
+async def test_the_option_defines_which_origins_belong_to_the_site(
     store: MemoryStore, setting: str, page: str, accepted: bool
 ) -> None:
     await store.write("datacenter.cfg", f"webauthn: {setting}\n")

@@ -76,7 +76,7 @@ SIZES = [5 * CLUSTER_BYTES + 3 * BLOCK_BYTES + 512, 130 * CLUSTER_BYTES]
 @seed(19)
 @settings(max_examples=30, deadline=None)
 @given(st.lists(st.integers(1, 9 * CLUSTER_BYTES), max_size=4))
-def test_what_is_written_is_read_again(sizes: list[int]) -> None:
+def test_an_archive_survives_a_round_trip(sizes: list[int]) -> None:
     disks = [disk(i, size) for i, size in enumerate(sizes)]
     archive = ArchiveReader(io.BytesIO(b"".join(parts(disks))))
     assert archive.header.configs == CONFIGS
@@ -151,7 +151,7 @@ def test_frames_of_any_length_are_unpacked(says_its_size: bool) -> None:
                 continue
 
 
-def test_what_is_missing_is_told() -> None:
+def test_missing_data_is_reported() -> None:
     disks = [disk(0, SIZES[0])]
     archive = ArchiveReader(io.BytesIO(b"".join(parts(disks, frozenset({(1, 1), (1, 5)})))))
     restored(archive)
@@ -161,7 +161,7 @@ def test_what_is_missing_is_told() -> None:
 @seed(19)
 @settings(max_examples=100, deadline=None)
 @given(st.data())
-def test_damage_is_one_sentence_or_concerns_data_alone(data: st.DataObject) -> None:
+def test_damage_gives_an_error_message_or_affects_only_data(data: st.DataObject) -> None:
     disks = [disk(0, SIZES[0])]
     whole = bytearray(b"".join(parts(disks)))
     kind = data.draw(st.sampled_from(["cut", "changed", "twice"]))
@@ -197,7 +197,7 @@ def test_a_part_of_another_archive_is_refused() -> None:
         restored(ArchiveReader(io.BytesIO(own[0] + (other.finish() or b""))))
 
 
-def test_what_the_format_cannot_hold_is_refused() -> None:
+def test_values_that_the_format_cannot_hold_are_refused() -> None:
     with pytest.raises(BackupError, match="65535"):
         header.render(Header(UUID, 0, {"qemu-server.conf": bytes(70000)}, ()))
 

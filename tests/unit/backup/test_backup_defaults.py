@@ -39,7 +39,7 @@ async def world(tmp_path: Path, text: str, *granted: tuple[str, str]) -> Context
     return ctx
 
 
-async def test_the_nodes_file_counts_before_what_is_built_in_and_the_storages_rules_before_both(
+async def test_storage_rules_override_the_nodes_file_which_overrides_the_defaults(
     tmp_path: Path,
 ) -> None:
     ctx = await world(tmp_path, CONF)
@@ -52,13 +52,13 @@ async def test_the_nodes_file_counts_before_what_is_built_in_and_the_storages_ru
     assert other["prune-backups"] == "keep-all=1"
 
 
-async def test_without_a_file_it_is_what_is_built_in(tmp_path: Path) -> None:
+async def test_without_a_file_the_built_in_defaults_apply(tmp_path: Path) -> None:
     ctx = await world(tmp_path, "")
     found = await defaults(ctx, DefaultsQuestion(node="n1"))
     assert (found["mode"], found["compress"], found["prune-backups"]) == ("snapshot", "0", "keep-all=1")
 
 
-async def test_who_may_not_look_at_the_node_sees_nothing_of_its_paths(tmp_path: Path) -> None:
+async def test_a_user_without_rights_on_the_node_sees_none_of_its_paths(tmp_path: Path) -> None:
     ctx = await world(tmp_path, CONF, ("/storage/nas", "Datastore.Audit"))
     found = await defaults(ctx, DefaultsQuestion(node="n1"))
     assert "tmpdir" not in found and "exclude-path" not in found and found["mode"] == "stop"

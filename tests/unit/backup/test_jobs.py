@@ -35,7 +35,7 @@ async def test_guests_that_no_job_backs_up_are_named() -> None:
     assert await uncovered("vzdump: a\n\tpool web\n") == [101, 103]
 
 
-async def test_a_backup_job_says_when_it_runs_next() -> None:
+async def test_a_backup_job_shows_its_next_run() -> None:
     ctx = context()
     await ctx.store.write("jobs.cfg", "vzdump: a\n\tschedule sat 02:00\n\tall 1\n\nrealm-sync: x\n")
     (row,) = await jobs.backup_list(ctx, NoParameters())
@@ -71,7 +71,7 @@ async def test_a_job_is_made_changed_and_deleted() -> None:
     assert await jobs.backup_list(ctx, NoParameters()) == []
 
 
-async def test_old_clients_say_the_days_and_the_time() -> None:
+async def test_old_clients_give_days_and_a_start_time() -> None:
     ctx = context()
     given = {"id": "old", "starttime": "02:30", "dow": "sat,sun", "all": "1"}
     await jobs.create(ctx, CreateParameters.model_validate(given))

@@ -69,7 +69,7 @@ async def test_the_mail_is_as_filters_know_it(tmp_path: Path) -> None:
     assert third.fields == {"type": "vzdump", "hostname": "n1", "job-id": "nightly"}
 
 
-async def test_a_job_that_cannot_start_is_told(tmp_path: Path) -> None:
+async def test_a_job_that_cannot_start_sends_a_notification(tmp_path: Path) -> None:
     store = MemoryStore("n1")
     told, deliveries = news(tmp_path, store)
     [job] = sections.parse(
@@ -98,7 +98,7 @@ async def test_a_job_that_cannot_start_is_told(tmp_path: Path) -> None:
         ({"mailnotification": "failure"}, "matchers", "matchers"),
     ],
 )
-def test_the_options_choose_who_is_told(options: dict[str, Any], well: str, failed: str) -> None:
+def test_the_options_choose_the_recipients(options: dict[str, Any], well: str, failed: str) -> None:
     recipients = Recipients.of(options)
     assert (recipients.way(False), recipients.way(True)) == (well, failed)
     assert recipients.mailto == tuple(options.get("mailto", "").replace(";", " ").split())

@@ -123,7 +123,7 @@ async def test_a_backup_of_another_server_becomes_a_guest_here(tmp_path: Path) -
     assert f"total bytes read {3 * MIB}, sparse bytes {2 * MIB - 65536} (64.6%)" in world.log.lines
 
 
-async def test_where_disks_go_is_asked_for_before_anything_is_written(tmp_path: Path) -> None:
+async def test_target_storages_are_checked_before_anything_is_written(tmp_path: Path) -> None:
     world = World(tmp_path / "world")
     await world.setup()
     with pytest.raises(ParameterError, match=r"scsi0: .*local-lvm.*; virtio1: .*with --storage"):
@@ -140,7 +140,9 @@ async def test_cards_get_new_addresses_when_wanted(tmp_path: Path) -> None:
     assert (config.name, config.memory_mib) == ("copy", 128)
 
 
-async def test_a_guest_is_overwritten_only_by_force_and_keeps_what_the_backup_lacks(tmp_path: Path) -> None:
+async def test_a_guest_is_overwritten_only_by_force_and_keeps_parts_missing_in_the_backup(
+    tmp_path: Path,
+) -> None:
     world = World(tmp_path / "world")
     await world.setup(guest=True)
     with pytest.raises(GuestError, match=r"VM 100 already exists on node 'n1'.*--force"):
@@ -191,7 +193,7 @@ async def test_a_restore_that_fails_leaves_nothing(tmp_path: Path, error: BaseEx
         world.assert_sound()
 
 
-async def test_a_damaged_archive_is_told_and_the_guest_stays(tmp_path: Path) -> None:
+async def test_a_damaged_archive_is_reported_and_the_guest_stays(tmp_path: Path) -> None:
     world = World(tmp_path / "world")
     await world.setup(guest=True)
     path, before = world.root / "web.vma.zst", world.texts

@@ -74,7 +74,7 @@ def test_a_test_needs_room(free: int, memory: int, said: str) -> None:
     assert said in why if said else why == ""
 
 
-def test_the_guest_whose_last_test_is_the_longest_ago_is_next() -> None:
+def test_the_guest_with_the_oldest_test_is_next() -> None:
     def backup(vmid: int, day: int, tested: int = 0) -> Volume:
         volid = f"nas:backup/vzdump-qemu-{vmid}-2026_03_{day:02}-21_00_04.vma.zst"
         result = Verification(state="ok", time=tested, text="") if tested else None
@@ -134,7 +134,7 @@ def reading_sector() -> bytes:
 
 
 @needs_qemu
-async def test_a_vm_without_an_agent_shows_its_boot_by_what_it_reads(
+async def test_disk_reads_prove_the_boot_of_a_vm_without_an_agent(
     checked: Checked, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(boot, "SETTLE_S", 0.1)
@@ -199,7 +199,7 @@ async def test_a_daemon_that_dies_during_a_test_leaves_no_vm(
     checked.assert_clean()
 
 
-async def test_a_test_without_room_says_nothing_of_the_backup(checked: Checked) -> None:
+async def test_a_test_without_room_gives_no_verdict_on_the_backup(checked: Checked) -> None:
     await checked.prepare()
     checked.tests._free_memory = lambda: 0
     with pytest.raises(BackupError, match="not enough resources for a restore test"):

@@ -68,7 +68,7 @@ INFO: Backup finished at .*
 INFO: Backup job finished successfully"""
 
 
-async def test_what_is_restored_is_what_was_backed_up(saved: Saved) -> None:
+async def test_a_restore_has_the_data_that_was_backed_up(saved: Saved) -> None:
     await saved.back_up()
     match = re.fullmatch(KNOWN, "\n".join(saved.log.lines))
     assert match, saved.log.text
@@ -135,7 +135,7 @@ async def test_a_guest_that_fails_does_not_keep_the_others_from_being_saved(save
 
 
 @pytest.mark.parametrize("error", [BackupError("no room"), asyncio.CancelledError()])
-async def test_what_fails_leaves_neither_lock_nor_file(
+async def test_a_failed_backup_leaves_neither_lock_nor_file(
     saved: Saved, error: BaseException, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def fails(job: Any, *_: Any) -> Any:
@@ -150,7 +150,7 @@ async def test_what_fails_leaves_neither_lock_nor_file(
     assert saved.backups == []
 
 
-async def test_the_next_daemon_unlocks_what_a_killed_one_has_locked(saved: Saved) -> None:
+async def test_the_next_daemon_removes_the_lock_of_a_killed_one(saved: Saved) -> None:
     holding = saved.holds.hold(100, str(saved.dump / "x.vma.part"), "shared", "root@pam")
     await holding.__aenter__()
     saved.dump.mkdir(parents=True, exist_ok=True)
@@ -227,7 +227,7 @@ async def test_a_target_that_stops_answering_ends_the_backup_and_is_used_again(
     assert len(list(saved.dump.glob("*.vma.zst"))) == 1
 
 
-async def test_older_backups_go_once_the_new_one_is_whole(
+async def test_older_backups_are_pruned_once_the_new_one_is_complete(
     saved: Saved, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     saved.dump.mkdir(parents=True)

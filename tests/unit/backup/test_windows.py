@@ -77,7 +77,7 @@ def test_holes_are_known_without_their_data(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("program", ["zstd", "gzip"])
-def test_a_backup_of_others_is_refused_in_one_sentence(tmp_path: Path, program: str) -> None:
+def test_a_foreign_backup_is_refused_with_one_message(tmp_path: Path, program: str) -> None:
     path = write_archive(
         tmp_path / "a.vma", "", {"drive-scsi0": random.Random(1).randbytes(8 << 20)}, compress=""
     )
@@ -98,7 +98,7 @@ def test_a_plain_backup_whose_disks_are_mixed_is_refused(tmp_path: Path) -> None
         ArchiveWindows(path)
 
 
-def test_damage_is_told_when_it_is_read(tmp_path: Path) -> None:
+def test_damage_is_reported_when_it_is_read(tmp_path: Path) -> None:
     path = write_archive(tmp_path / "a.vma.zst", "", DISKS)
     with path.open("rb") as file:
         starts = seek_table.read(file)

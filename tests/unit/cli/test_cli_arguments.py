@@ -21,7 +21,7 @@ def test_an_option_may_be_written_in_four_ways(table: Table, form: str) -> None:
 @pytest.mark.parametrize(
     ("form", "value"), [("--onboot", "1"), ("--onboot 0", "0"), ("--onboot=off", "0"), ("--onboot yes", "1")]
 )
-def test_a_boolean_stands_bare_or_with_a_value(table: Table, form: str, value: str) -> None:
+def test_a_boolean_may_be_given_with_or_without_a_value(table: Table, form: str, value: str) -> None:
     assert parsed(table, f"set 100 {form}")["onboot"] == value
 
 
@@ -94,7 +94,7 @@ def test_the_last_argument_takes_the_rest_even_after_dashes(table: Table) -> Non
         ("start 100 --vmid 101", "by position"),
     ],
 )
-def test_a_wrong_line_is_told_in_a_sentence(table: Table, line: str, sentence: str) -> None:
+def test_a_wrong_command_line_gives_an_error_message(table: Table, line: str, sentence: str) -> None:
     with pytest.raises(UsageFailure, match=sentence):
         parsed(table, line)
 
@@ -111,7 +111,7 @@ def test_subcommands_may_be_shortened_while_unique(table: Table) -> None:
         table.find("qm", ["guest", "exce", "100"])
 
 
-def test_how_to_show_is_no_parameter(table: Table) -> None:
+def test_output_options_are_not_sent_as_parameters(table: Table) -> None:
     entry, rest = table.find("qm", ["list", "--output-format", "json", "--noheader", "--full"])
     given_words = parse(entry, rest)
     assert given_words.parameters == {"full": "1"}
@@ -134,17 +134,17 @@ def test_any_words_are_read_or_refused(words: list[str]) -> None:
     ("line", "name"),
     [("set 100 --sshk x", "sshkeys"), ("set 100 --descr x", "description"), ("start 100 --skip", "skiplock")],
 )
-def test_an_option_may_be_shortened_to_a_beginning_that_no_other_has(line: str, name: str) -> None:
+def test_an_option_may_be_shortened_to_a_unique_prefix(line: str, name: str) -> None:
     assert name in parsed(Table.load(), line)
 
 
-def test_an_ambiguous_beginning_names_its_candidates() -> None:
+def test_an_ambiguous_prefix_lists_its_candidates() -> None:
     with pytest.raises(UsageFailure, match=r"'cp' is ambiguous: --cpu, --cpulimit, --cpuunits"):
         parsed(Table.load(), "set 100 --cp 1")
     assert parsed(Table.load(), "set 100 --cpu host")["cpu"] == "host", "a whole name is never ambiguous"
 
 
-def test_every_option_of_every_command_is_found_by_its_shortest_beginning() -> None:
+def test_every_option_of_every_command_is_found_by_its_shortest_prefix() -> None:
     real = Table.load()
     for program in real.programs:
         for name in real.names(program):

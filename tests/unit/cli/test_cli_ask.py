@@ -81,7 +81,7 @@ def test_at_a_terminal_the_fingerprint_is_shown_and_accepted(api, tmp_path: Path
     assert ("GET", "/kvorum/cluster/fingerprint", [("hostname", "198.18.10.1")]) in api.asked
 
 
-def test_whoever_says_no_is_not_asked_for_the_password(api, tmp_path: Path) -> None:
+def test_rejecting_the_fingerprint_skips_the_password_prompt(api, tmp_path: Path) -> None:
     terminal = Terminal(tmp_path, "add", "198.18.10.1")
     terminal.expect(QUESTION)
     terminal.type("no")
@@ -99,7 +99,7 @@ def test_a_given_fingerprint_is_not_asked_for(api, tmp_path: Path) -> None:
     assert [path for _, path, _ in api.asked] == ["/cluster/config/join"]
 
 
-def test_a_silent_peer_is_one_sentence(api, tmp_path: Path) -> None:
+def test_a_silent_peer_gives_one_error_message(api, tmp_path: Path) -> None:
     sentence = "198.18.10.1:8006 can't be reached"
     api.refuse("GET /kvorum/cluster/fingerprint", f"595 {sentence}", {"message": sentence})
     terminal = Terminal(tmp_path, "add", "198.18.10.1")
@@ -140,7 +140,7 @@ def test_the_host_key_is_shown_for_the_port_that_was_given_or_not(
 WAITING = "waiting for n1, last seen together at 2026-11-28 05:00:00 UTC"
 
 
-def test_adopting_says_who_is_missing_and_wants_a_yes(api, tmp_path: Path) -> None:
+def test_adopt_names_the_missing_nodes_and_asks_for_confirmation(api, tmp_path: Path) -> None:
     api.answer("GET /kvorum/cluster/adopt", WAITING)
     api.answer("POST /kvorum/cluster/adopt", None)
     terminal = Terminal(tmp_path, "adopt")
@@ -151,7 +151,7 @@ def test_adopting_says_who_is_missing_and_wants_a_yes(api, tmp_path: Path) -> No
     assert joins(api) == [{"yes": "1"}]
 
 
-def test_whoever_does_not_say_yes_adopts_nothing(api, tmp_path: Path) -> None:
+def test_adopt_does_nothing_without_confirmation(api, tmp_path: Path) -> None:
     api.answer("GET /kvorum/cluster/adopt", WAITING)
     terminal = Terminal(tmp_path, "adopt")
     terminal.expect("(yes/no)? ")
@@ -160,7 +160,7 @@ def test_whoever_does_not_say_yes_adopts_nothing(api, tmp_path: Path) -> None:
     assert joins(api) == []
 
 
-def test_who_says_so_beforehand_is_not_asked(api, tmp_path: Path) -> None:
+def test_adopt_does_not_ask_if_confirmed_beforehand(api, tmp_path: Path) -> None:
     api.answer("POST /kvorum/cluster/adopt", None)
     terminal = Terminal(tmp_path, "adopt", "--yes")
     assert terminal.end() == 0

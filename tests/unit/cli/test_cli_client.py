@@ -37,7 +37,7 @@ def raw_answer(path: Path, answer: bytes, verb: str = "GET", asked: list[bytes] 
 
 
 @pytest.mark.parametrize("verb", ["POST", "PUT", "DELETE"])
-def test_what_changes_something_carries_its_parameters_in_the_body_and_not_in_the_address(
+def test_a_write_request_carries_its_parameters_in_the_body_and_not_in_the_url(
     tmp_path: Path, verb: str
 ) -> None:
     asked: list[bytes] = []
@@ -71,7 +71,7 @@ def test_the_reason_phrase_stands_in_for_a_missing_message(api) -> None:
         Client(api.socket).call("GET", "/x")
 
 
-def test_no_daemon_is_said_with_the_next_step(tmp_path: Path) -> None:
+def test_a_missing_daemon_is_reported_with_the_next_step(tmp_path: Path) -> None:
     with pytest.raises(DaemonSilent, match=r"does not answer at .*; see 'systemctl status pvedaemon'"):
         Client(tmp_path / "none.sock").call("GET", "/x")
 
@@ -93,7 +93,7 @@ def test_a_chunked_answer_is_joined(tmp_path: Path) -> None:
         b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n",
     ],
 )
-def test_half_an_answer_is_none(tmp_path: Path, answer: bytes) -> None:
+def test_a_truncated_answer_is_an_error(tmp_path: Path, answer: bytes) -> None:
     with pytest.raises(DaemonSilent):
         raw_answer(tmp_path / "s", answer)
 

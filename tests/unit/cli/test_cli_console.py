@@ -125,7 +125,7 @@ def test_bytes_pass_through_a_display_as_they_are(daemon: Daemon) -> None:
     assert daemon.heard == [b"\0\xff\x0fRFB"]
 
 
-def test_a_terminal_is_had_until_its_escape_is_typed(daemon: Daemon) -> None:
+def test_a_terminal_stays_open_until_its_escape_is_typed(daemon: Daemon) -> None:
     master, slave = pty.openpty()
     with qm("terminal", "100", stdin=slave, stdout=slave, stderr=slave) as process:
         os.close(slave)
@@ -140,7 +140,7 @@ def test_a_terminal_is_had_until_its_escape_is_typed(daemon: Daemon) -> None:
     assert b"".join(daemon.heard).startswith(b"0:6:ro\x03ot\r")
 
 
-def test_the_reason_of_the_end_is_said(daemon: Daemon) -> None:
+def test_the_reason_for_closing_is_printed(daemon: Daemon) -> None:
     with qm("terminal", "100") as process:
         assert process.stdin and process.stderr
         process.stdin.write(b"end")
@@ -148,7 +148,7 @@ def test_the_reason_of_the_end_is_said(daemon: Daemon) -> None:
         assert process.stderr.read().splitlines()[-1] == b"VM 100 is off"
 
 
-def test_a_refusal_is_said(daemon: Daemon, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_refusal_is_printed(daemon: Daemon, capsys: pytest.CaptureFixture[str]) -> None:
     assert main("qm", ["terminal", "404"]) == 255
     assert capsys.readouterr().err == "no console waits\n"
 

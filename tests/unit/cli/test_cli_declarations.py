@@ -62,7 +62,7 @@ def test_a_declaration_becomes_a_command() -> None:
     assert entry.method.columns == ("vmid", "name")
 
 
-def test_what_only_nodes_may_call_is_no_command() -> None:
+def test_node_only_methods_have_no_command() -> None:
     assert "POST /nodes/{node}/x/{vmid}" not in build([declare(permission=NodeOnly())])["methods"]
 
 

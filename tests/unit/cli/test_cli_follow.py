@@ -26,7 +26,7 @@ def run(api, exitstatus: str, pause=lambda seconds: None) -> int:
 
 
 @pytest.mark.parametrize(("exitstatus", "code"), [("OK", 0), ("WARNINGS: 2", 0), ("no space left", 255)])
-def test_lines_are_shown_once_and_the_fate_is_the_exit_status(
+def test_lines_are_shown_once_and_the_outcome_is_the_exit_status(
     api, capsys, exitstatus: str, code: int
 ) -> None:
     if exitstatus == "no space left":
@@ -96,7 +96,7 @@ def test_a_daemon_that_is_away_for_a_while_is_waited_for(api) -> None:
     assert len(waits) == 1
 
 
-def test_a_refusal_is_not_waited_out(api) -> None:
+def test_a_refusal_is_not_retried(api) -> None:
     api.refuse(f"GET {PATH}/status", "500 no such task", {})
     with pytest.raises(CallRefused, match="no such task"):
         follow(Client(api.socket), UPID)

@@ -42,7 +42,7 @@ def test_ha_manager_status_ends_with_the_full_record_when_asked_for() -> None:
     assert ha.status(rows, SHOWN) == 'quorum OK\nfull cluster state:\n{\n   "manager_status" : {}\n}\n'
 
 
-def test_a_move_names_who_comes_along_and_fails_for_who_blocks_it() -> None:
+def test_a_move_lists_dependent_guests_and_fails_for_blocking_ones() -> None:
     answer: dict[str, object] = {"sid": "vm:100", "requested-node": "n2", "comigrated-resources": ["vm:101"]}
     assert ha.move(answer, SHOWN) == "vm:101 moves to n2 too.\n"
     answer["blocking-resources"] = [{"sid": "vm:102", "cause": "resource-affinity"}]
@@ -74,7 +74,7 @@ def test_ha_manager_status_names_troubles_beside_the_output() -> None:
     assert remarks(entry, [{**guest, "kvorum-trouble": named}]) == [named]
 
 
-def test_ha_manager_outlook_says_what_becomes_of_each_guest() -> None:
+def test_ha_manager_outlook_shows_the_outcome_for_each_guest() -> None:
     guests = [
         {"vmid": 100, "target": "n2"},
         {"vmid": 101, "cause": "unmanaged", "reason": "It is not under HA."},

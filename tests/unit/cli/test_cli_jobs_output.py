@@ -30,7 +30,7 @@ def test_pvesr_list_is_in_the_known_columns_by_guest() -> None:
     )
 
 
-def test_pvesr_status_tells_how_the_last_run_ended() -> None:
+def test_pvesr_status_shows_how_the_last_run_ended() -> None:
     at = int(time.mktime((2026, 11, 28, 12, 0, 0, 0, 0, -1)))
     rows = [
         {"id": "100-0", "guest": 100, "jobnum": 0, "target": "n2", "last_sync": at, "next_sync": at + 60,

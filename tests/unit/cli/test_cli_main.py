@@ -43,7 +43,7 @@ def test_a_task_is_followed(api, capsys) -> None:
     assert capsys.readouterr().out == "hello\n"
 
 
-def test_errors_exit_with_255_and_their_sentence(api, capsys) -> None:
+def test_errors_exit_with_255_and_their_message(api, capsys) -> None:
     api.refuse(
         f"PUT /nodes/{local_node()}/qemu/9/config",
         "400 Parameter verification failed.",
@@ -73,7 +73,7 @@ def test_pvesh_finds_the_most_literal_path(api, table: Table, capsys) -> None:
     assert capsys.readouterr().out == "vmid  name\n 100  a\n"
 
 
-def test_pvesh_ls_tells_what_each_child_takes(api, capsys) -> None:
+def test_pvesh_ls_shows_the_methods_of_each_child(api, capsys) -> None:
     api.answer("GET /nodes/n1/qemu", [{"vmid": 100}])
     assert main("pvesh", ["ls", "/nodes/n1/qemu"]) == 0
     assert capsys.readouterr().out == "Dr---  100\n-r---  current\n"
@@ -87,7 +87,7 @@ def test_pvesh_ls_names_volumes_by_their_ids(api, capsys, monkeypatch) -> None:
     assert capsys.readouterr().out == "-rwcd  local:iso/a.iso\n"
 
 
-def test_pvesh_says_when_there_is_no_handler(capsys) -> None:
+def test_pvesh_reports_a_missing_handler(capsys) -> None:
     assert main("pvesh", ["get", "/nothing"]) == 1
     assert capsys.readouterr().err == "No 'get' handler defined for '/nothing'\n"
 
@@ -117,7 +117,7 @@ def test_a_command_imports_little(api, tmp_path: Path) -> None:
     ("encoding", "target", "status", "told"),
     [("utf-8", "/dev/full", 255, "can't write the output: No space left"), ("ascii", "/dev/null", 0, "")],
 )
-def test_an_output_that_can_t_be_written_ends_in_a_sentence(
+def test_an_unwritable_output_gives_an_error_message(
     api, tmp_path: Path, encoding: str, target: str, status: int, told: str
 ) -> None:
     api.answer("GET /access/users", [{"userid": "a@pve", "comment": "Jörg"}])

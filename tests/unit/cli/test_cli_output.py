@@ -39,7 +39,7 @@ def test_qm_config_hides_the_digest_and_encodes_the_description() -> None:
     assert guests.config(value, SHOWN) == "cores: 2\ndescription: a%3A 50%25%0A%C3%BC\nname: web\n"
 
 
-def test_qm_showcmd_is_what_a_shell_takes_and_pretty_an_option_a_line() -> None:
+def test_qm_showcmd_is_valid_shell_and_pretty_has_one_option_per_line() -> None:
     assert guests.command_line(["qemu", "-name", "a b"], SHOWN) == "qemu -name 'a b'\n"
     assert (
         guests.command_line([["qemu"], ["-S"], ["-name", "a b"]], SHOWN)
@@ -47,7 +47,7 @@ def test_qm_showcmd_is_what_a_shell_takes_and_pretty_an_option_a_line() -> None:
     )
 
 
-def test_qm_pending_tells_now_from_later() -> None:
+def test_qm_pending_separates_current_and_pending_values() -> None:
     rows = [
         {"key": "cores", "value": 1, "pending": 2},
         {"key": "name", "value": "x"},
@@ -100,7 +100,7 @@ def test_tables_show_sizes_and_times_for_people_and_numbers_for_programs() -> No
         (human.clock(0), "1970-01-01 00:00:00"),
     ],
 )
-def test_numbers_for_people(text: str, wanted: str) -> None:
+def test_numbers_are_formatted_for_people(text: str, wanted: str) -> None:
     assert text == wanted
 
 
@@ -145,7 +145,7 @@ def test_pvesm_status_counts_in_kib() -> None:
     ]
 
 
-def test_pvesm_list_tells_restore_tests_where_there_are_any() -> None:
+def test_pvesm_list_shows_restore_tests_if_there_are_any() -> None:
     rows: list[dict[str, object]] = [
         {"volid": "nas:backup/a", "format": "vma", "content": "backup", "size": 1, "vmid": 100},
         {"volid": "nas:backup/b", "format": "vma", "content": "backup", "size": 1, "vmid": 100},
@@ -164,7 +164,7 @@ def test_json_is_sorted_and_in_one_line() -> None:
     assert json.loads(encode([{"b": None}], "json-pretty")) == [{"b": None}]
 
 
-def test_yaml_quotes_what_could_be_read_as_something_else() -> None:
+def test_yaml_quotes_ambiguous_values() -> None:
     value = {
         "list": [{"k": "no", "l": [1]}, []],
         "text": "plain text",
@@ -197,7 +197,7 @@ def test_a_history_is_a_line_for_each_revision(monkeypatch: pytest.MonkeyPatch) 
     time.tzset()
 
 
-def test_links_and_clocks_are_two_tables_and_what_is_to_be_warned_of() -> None:
+def test_links_and_clocks_are_two_tables_with_warnings() -> None:
     value = {
         "links": [
             {"node": "n1", "to": "n2", "link": 0, "address": "10.0.0.1", "to_address": "10.0.0.2",
@@ -230,7 +230,7 @@ def test_qm_guest_shows_the_agents_answer_alone() -> None:
     assert '"exitcode" : 0' in guests.agent({"exitcode": 0, "exited": 1}, Presentation())
 
 
-def test_certificates_stand_one_below_the_other_without_their_text() -> None:
+def test_certificates_are_listed_in_sequence_without_their_text() -> None:
     rows = [{"filename": name, "fingerprint": "AB:CD", "pem": "-----BEGIN"} for name in ("a.pem", "b.pem")]
     assert plain.certificates(rows, Presentation()) == (
         "filename: a.pem\nfingerprint: AB:CD\n\nfilename: b.pem\nfingerprint: AB:CD\n"

@@ -62,7 +62,7 @@ def answer(data: object) -> bytes:
     return b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)
 
 
-def test_lines_and_the_end_are_told_and_nothing_is_asked(daemon, capsys) -> None:
+def test_lines_and_the_end_arrive_without_polling(daemon, capsys) -> None:
     told = b": hello\n\n" + frame("log", n=1, t="one") + frame("log", n=2, t="TASK OK")
     path, asked = daemon(HEAD + chunk(told) + chunk(frame("end", exitstatus="OK", endtime=1)) + END)
     assert follow(Client(path), UPID, pause=lambda seconds: pytest.fail("it was to wait for events")) == 0
@@ -99,7 +99,7 @@ def test_a_stream_that_breaks_goes_on_after_the_last_line(daemon, capsys) -> Non
     assert b"Last-Event-ID: 2\r\n" in asked[3]
 
 
-def test_a_daemon_without_streams_is_asked_and_not_for_streams_again(daemon) -> None:
+def test_a_daemon_without_streams_is_polled_from_then_on(daemon) -> None:
     path, asked = daemon(
         b"HTTP/1.1 501 Method 'GET /events' not implemented\r\n\r\n",
         answer({"status": "running"}),
@@ -128,7 +128,7 @@ def test_an_interrupt_while_listening_asks_the_task_to_stop(daemon, capsys, monk
 
 
 @pytest.mark.parametrize("broken", [b"", b"nonsense", HEAD + b"zz\r\n", HEAD + chunk(b"data: {\n\n") + END])
-def test_what_is_no_stream_is_said_and_may_come_back(daemon, broken: bytes) -> None:
+def test_an_invalid_stream_is_reported_and_may_be_retried(daemon, broken: bytes) -> None:
     path, _ = daemon(broken)
     with pytest.raises(NoStream) as raised:
         list(task_events(path, UPID, 0))

@@ -30,7 +30,7 @@ def here(api, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(("line", "call"), WANTED, ids=[line for line, _ in WANTED])
-def test_a_documented_line_is_the_call_it_stands_for(api, line: str, call: str) -> None:
+def test_a_documented_line_makes_the_expected_call(api, line: str, call: str) -> None:
     verb, path, *query = call.replace("NODE", local_node()).split(" ")
     api.otherwise = ("200 OK", b'{"data":null}')
     program, *words = shlex.split(line)
@@ -43,7 +43,7 @@ def test_a_documented_line_is_the_call_it_stands_for(api, line: str, call: str) 
     found.target.decoder.decode(found.values, asked)
 
 
-def test_what_kvorum_lacks_names_what_to_use_instead() -> None:
+def test_an_unsupported_command_names_its_replacement() -> None:
     table = Table.load()
     for name, sentence in missing_commands.SENTENCES.items():
         program, *words = name.split()

@@ -10,7 +10,7 @@ from kvorum.cli.table import Table
 NOWHERE = Client(Path("/nonexistent"))
 
 
-def test_usage_shows_lines_and_with_verbose_what_parameters_mean() -> None:
+def test_usage_shows_command_lines_and_with_verbose_parameter_descriptions() -> None:
     table = Table.load()
     short = usage(table, ["/nodes/n1/tasks"])
     assert short == "USAGE: pvesh get /nodes/n1/tasks [OPTIONS]\n"

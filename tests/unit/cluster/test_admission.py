@@ -34,7 +34,7 @@ def test_a_join_lists_all_refusals_at_once() -> None:
         assert part in text
 
 
-def test_a_create_minds_a_cluster_that_is_there_but_not_guests() -> None:
+def test_create_refuses_an_existing_cluster_but_allows_guests() -> None:
     facts = HostFacts("n2", ("10.0.0.2",), False, True, False, ("VM 100",))
     assert create_refusals(facts, {}) == ["cluster config '/etc/pve/corosync.conf' already exists"]
 

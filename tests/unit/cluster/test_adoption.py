@@ -24,7 +24,7 @@ def context(membership: Membership) -> Context:
     return Context(MemoryStore("n2", membership), Services(), Identity("root@pam"), Everything())
 
 
-async def test_it_says_who_is_missing_and_goes_on_at_a_yes() -> None:
+async def test_adopt_names_the_missing_nodes_and_continues_when_confirmed() -> None:
     ctx = context(WAITING)
     assert await adoption.waiting_for(ctx, NoParameters()) == REASON
     with pytest.raises(
@@ -52,7 +52,7 @@ async def test_it_says_who_is_missing_and_goes_on_at_a_yes() -> None:
         ),
     ],
 )
-async def test_where_it_would_not_help_it_says_so(membership: Membership, sentence: str) -> None:
+async def test_adopt_reports_when_it_would_not_help(membership: Membership, sentence: str) -> None:
     with pytest.raises(Conflict, match=sentence):
         await adoption.waiting_for(context(membership), NoParameters())
     with pytest.raises(Conflict, match=sentence):
@@ -71,6 +71,6 @@ async def test_a_node_that_stays_read_only_fails_the_task(monkeypatch: pytest.Mo
         await asyncio.wait_for(work.run(Lines()), 5)
 
 
-def test_only_root_in_person_may() -> None:
+def test_only_root_itself_may_adopt() -> None:
     methods = [m for m in declared() if m.path == "/kvorum/cluster/adopt"]
     assert len(methods) == 2 and all(isinstance(m.permission, RootOnly) for m in methods)

@@ -51,7 +51,7 @@ def configuration(ctx: Context) -> Configuration:
     return Configuration.read(file.text)
 
 
-async def test_a_node_is_added_and_gets_what_it_needs(ctx: Context) -> None:
+async def test_a_node_is_added_and_gets_the_clusters_files(ctx: Context) -> None:
     answer = await admitting.add_node(ctx, AddNode(node="n2", new_node_ip="10.0.0.2", apiversion=1))
     assert answer["corosync_authkey"] == "c2VjcmV0" and answer["warnings"] == []
     assert answer["corosync_conf"] == configuration(ctx).text
@@ -59,7 +59,7 @@ async def test_a_node_is_added_and_gets_what_it_needs(ctx: Context) -> None:
     assert "n2" in ctx.store.names("nodes")
 
 
-async def test_an_addition_of_unknown_fate_is_looked_for_before_it_is_tried_again(
+async def test_an_addition_with_unknown_outcome_is_checked_before_it_is_retried(
     ctx: Context, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Adding a node changes the quorum that its own acknowledgement needs."""
@@ -127,7 +127,7 @@ async def test_a_node_whose_join_failed_is_taken_off_the_list(ctx: Context) -> N
         await withdrawing.withdraw(ctx, OneNode(node="n1"))
 
 
-async def test_join_information_is_what_the_dialog_copies(ctx: Context) -> None:
+async def test_join_information_has_the_fields_that_the_dialog_copies(ctx: Context) -> None:
     told = await information.join_information(ctx, JoinInfoOf())
     assert isinstance(told, dict)
     (row,) = told["nodelist"]
@@ -140,7 +140,7 @@ async def test_join_information_is_what_the_dialog_copies(ctx: Context) -> None:
         await information.join_information(ctx, JoinInfoOf(node="n9"))
 
 
-async def test_a_node_alone_says_so(tmp_path: Path) -> None:
+async def test_a_standalone_node_reports_that_it_has_no_cluster(tmp_path: Path) -> None:
     ctx = Context(MemoryStore("n1"), Services(), Identity("root@pam"), Everything())
     with pytest.raises(NoCluster, match="no join info available!") as caught:
         await information.join_information(ctx, JoinInfoOf())
@@ -213,7 +213,7 @@ async def test_corosync_reloads_only_when_the_change_is_acknowledged(
         following.cancel()
 
 
-async def test_what_is_written_but_not_reloaded_is_reloaded(ctx: Context) -> None:
+async def test_a_configuration_that_was_written_but_not_reloaded_is_reloaded(ctx: Context) -> None:
     reloads: list[int] = []
     corosync = Corosync(ctx, 0, lambda: reloads.append(1))
     assert CorosyncConfiguration(ctx.store, ctx.service(Cluster).host, corosync=corosync).apply() is True

@@ -34,11 +34,11 @@ ALONE, BOTH = frozenset({1}), frozenset({1, 2})
         (Seen(7, False, ALONE), COME_BACK_S, Verdict.KEEP),
     ],
 )
-def test_what_becomes_of_the_version_on_trial(seen: Seen, waited_s: float, verdict: Verdict) -> None:
+def test_the_version_on_trial_is_kept_or_rolled_back(seen: Seen, waited_s: float, verdict: Verdict) -> None:
     assert decide(TRIAL, seen, waited_s) is verdict
 
 
-def test_what_is_taken_back_is_newer_than_what_it_replaces() -> None:
+def test_a_rollback_has_a_newer_version_than_the_one_it_replaces() -> None:
     text, after = taken_back(TRIAL)
     now = Configuration.read(text)
     assert now.config_version == 7 and [node.votes for node in now.nodes] == [2, 1]
@@ -46,7 +46,7 @@ def test_what_is_taken_back_is_newer_than_what_it_replaces() -> None:
     assert decide(after, Seen(7, False, ALONE), COME_BACK_S * 9) is Verdict.WAIT
 
 
-def test_one_who_joins_gets_more_time() -> None:
+def test_a_joining_node_gets_more_time() -> None:
     joining = Trial(6, cluster(1).text, patience_s=90)
     assert decide(joining, Seen(6, False, ALONE), COME_BACK_S) is Verdict.WAIT
     assert decide(joining, Seen(6, False, ALONE), 90) is Verdict.TAKE_BACK

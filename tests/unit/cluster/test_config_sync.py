@@ -137,7 +137,7 @@ async def test_a_change_is_reloaded_when_every_present_node_has_it_on_disk(
     assert store.published(VERSION_KEY)["n1"] == b"6"
 
 
-async def test_what_does_not_come_back_quorate_is_taken_back_and_brought_to_the_store(
+async def test_a_version_without_quorum_is_rolled_back_and_the_rollback_stored(
     store: MemoryStore, cluster: Cluster, corosync: Corosync, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     notes: list[str] = []
@@ -171,7 +171,7 @@ async def test_what_does_not_come_back_quorate_is_taken_back_and_brought_to_the_
     assert not (cluster.paths.state / "corosync-trial.json").exists()
 
 
-async def test_what_corosync_itself_refuses_is_given_back_everywhere(
+async def test_a_version_that_corosync_refuses_is_rolled_back_everywhere(
     store: MemoryStore, cluster: Cluster, corosync: Corosync
 ) -> None:
     corosync.refuses = True
@@ -216,7 +216,7 @@ async def test_a_busy_corosync_is_asked_again_and_has_refused_nothing(
     assert local(cluster).text == stored(store).text == newer.text, "it is reloaded when corosync is back"
 
 
-async def test_a_node_that_left_is_not_listed_again_whatever_corosync_says(
+async def test_a_node_that_left_is_not_listed_again_whatever_corosync_runs(
     store: MemoryStore, cluster: Cluster, corosync: Corosync
 ) -> None:
     corosync.refuses = True
@@ -314,7 +314,7 @@ async def test_corosync_stays_off_while_this_node_leaves(
     assert started, "and it is started when nothing is under way"
 
 
-async def test_votes_change_by_steps_of_one_and_say_what_they_come_to(
+async def test_votes_change_in_steps_of_one_and_their_effect_is_reported(
     store: MemoryStore, cluster: Cluster, corosync: Corosync, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def followed(store: MemoryStore, version: int) -> list[str]:
@@ -342,7 +342,7 @@ async def test_votes_that_cost_the_present_nodes_their_quorum_are_refused(store:
     assert stored(store).text == OLD.text
 
 
-async def test_what_votes_come_to_is_told_before_they_are_changed(store: MemoryStore) -> None:
+async def test_the_effect_of_new_votes_is_shown_before_they_are_changed(store: MemoryStore) -> None:
     ctx = Context(store, Services(), Identity("root@pam"), Everything())
     told = await votes.forecast(ctx, NewVotes(node="n2", votes=2))
     assert (told["total"], told["needed"], told["present"]) == (4, 3, 4)
@@ -400,7 +400,7 @@ def stopped(cluster: Cluster, corosync: Corosync, monkeypatch: pytest.MonkeyPatc
     return done
 
 
-async def test_a_node_stands_aside_until_the_others_list_it_with_its_other_address(
+async def test_a_node_stops_corosync_until_the_others_list_its_new_address(
     store: MemoryStore, cluster: Cluster, corosync: Corosync, stopped: list[str]
 ) -> None:
     others = Others({})
@@ -471,7 +471,7 @@ def by_hand(cluster: Cluster, corosync: Corosync, text: str) -> None:
     cluster.store._published[RUNS_KEY] = {"n2": (corosync.runs.mark().encode(), 1e12)}
 
 
-async def test_what_runs_on_all_nodes_and_is_newer_is_taken_into_the_store(
+async def test_a_newer_version_that_runs_on_all_nodes_is_stored(
     store: MemoryStore, cluster: Cluster, corosync: Corosync
 ) -> None:
     notes: list[str] = []
@@ -491,7 +491,7 @@ async def test_what_runs_on_all_nodes_and_is_newer_is_taken_into_the_store(
     assert stored(store).text == MOVED.text and len(notes) == 1
 
 
-async def test_an_edit_without_a_grown_version_is_taken_in_under_the_next_one(
+async def test_an_edit_without_a_higher_version_is_stored_under_the_next_one(
     store: MemoryStore, cluster: Cluster, corosync: Corosync
 ) -> None:
     by_hand(cluster, corosync, MOVED.with_version(OLD.config_version).text)
@@ -505,7 +505,7 @@ async def test_an_edit_without_a_grown_version_is_taken_in_under_the_next_one(
 
 
 @pytest.mark.parametrize("steps", [1, 2, 3])
-async def test_given_back_is_what_corosync_runs_not_what_lay_on_disk(
+async def test_a_rollback_restores_the_running_version_and_not_the_file_on_disk(
     store: MemoryStore, cluster: Cluster, corosync: Corosync, steps: int
 ) -> None:
     """A command changed the old configuration before the store had adopted the new addresses."""
@@ -538,7 +538,7 @@ async def test_a_node_that_left_meanwhile_is_not_brought_back(
     assert stored(store).nodes == MOVED.without_node("n2").nodes == corosync.runs.nodes
 
 
-async def test_versions_without_an_admins_change_come_to_an_end(
+async def test_automatic_versions_do_not_repeat_for_ever(
     store: MemoryStore, cluster: Cluster, corosync: Corosync
 ) -> None:
     """Corosync and the store never agree here: Corosync keeps the former nodes after every reload."""
@@ -577,7 +577,7 @@ async def test_a_refusal_is_over_with_the_next_version(
     assert not store.published(REFUSED)["n1"]
 
 
-async def test_a_node_that_runs_another_version_of_the_same_number_takes_up_the_others(
+async def test_a_node_with_a_different_file_of_the_same_version_adopts_the_clusters(
     store: MemoryStore, cluster: Cluster, corosync: Corosync
 ) -> None:
     """The file was edited on this node only, and then the cluster changed it too."""

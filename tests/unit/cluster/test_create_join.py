@@ -208,7 +208,7 @@ NOTES = {"host": "10.0.0.9", "fingerprint": ":".join(["AB"] * 32), "secret": "00
 
 
 @pytest.mark.parametrize("silent", [False, True])
-async def test_a_peer_that_does_not_hear_of_the_undoing_is_told_later(
+async def test_a_peer_that_misses_the_withdrawal_gets_it_later(
     node: tuple[Cluster, FakeHost, MemoryStore], monkeypatch: pytest.MonkeyPatch, silent: bool
 ) -> None:
     cluster, host, store = node
@@ -229,7 +229,7 @@ async def test_a_peer_that_does_not_hear_of_the_undoing_is_told_later(
     assert (heard.node, heard.secret, heard.cluster) == ("n1", "00" * 16, "" if silent else "home")
 
 
-async def test_a_join_that_begins_is_not_taken_off_by_what_an_earlier_one_has_left(
+async def test_an_earlier_joins_withdrawal_does_not_remove_a_new_join(
     node: tuple[Cluster, FakeHost, MemoryStore], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster, _host, _store = node
@@ -252,7 +252,7 @@ async def test_a_join_that_begins_is_not_taken_off_by_what_an_earlier_one_has_le
     assert await finishing and stopped.is_set()
 
 
-async def test_what_failed_after_the_commit_is_done_without_a_new_start_of_the_daemon(
+async def test_a_step_that_failed_after_the_commit_is_retried_without_a_restart(
     node: tuple[Cluster, FakeHost, MemoryStore],
 ) -> None:
     cluster, host, _store = node

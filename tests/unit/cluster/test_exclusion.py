@@ -42,7 +42,7 @@ def paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Paths:
 
 
 @pytest.mark.parametrize("command", [status.status_text, status.nodes_text])
-def test_the_cause_stands_before_what_corosync_says(paths: Paths, command: object) -> None:
+def test_the_cause_comes_before_corosyncs_message(paths: Paths, command: object) -> None:
     assert callable(command)
     with pytest.raises(CorosyncGone, match=r"addresses 198\.18\.10\.1 and fd00::1 are on no interface"):
         command()
@@ -51,7 +51,7 @@ def test_the_cause_stands_before_what_corosync_says(paths: Paths, command: objec
         command()
 
 
-def test_a_version_that_only_this_node_runs_is_told_with_the_way(paths: Paths) -> None:
+def test_a_version_that_only_this_node_runs_is_reported_with_the_remedy(paths: Paths) -> None:
     paths.etc_pve.mkdir(parents=True, exist_ok=True)
     (paths.etc_pve / "corosync.conf").write_text(CONF.with_version(4).text)
     assert exclusion.by_hand(paths, 4) == exclusion.by_hand(paths, 3) == ""

@@ -9,16 +9,16 @@ OWN = LOCAL + "\ndir: fast\n\tpath /mnt/fast\n\tcontent images\n"
 GUEST = "memory: 64\nscsi0: fast:100/vm-100-disk-0.qcow2,size=1G\n"
 
 
-def test_what_is_sent_is_what_arrives() -> None:
-    brought = GuestImport({"100": GUEST}, OWN)
-    assert read_import(brought.text()) == brought
+def test_the_imported_guests_survive_a_round_trip() -> None:
+    imported = GuestImport({"100": GUEST}, OWN)
+    assert read_import(imported.text()) == imported
     assert read_import(None) == GuestImport()
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{}", '{"guests": {"x": "y"}, "storages": ""}',
                                   '{"guests": {"../1": "y"}, "storages": ""}',
                                   '{"guests": {"100": 1}, "storages": ""}'])  # fmt: skip
-def test_anything_else_is_refused(text: str) -> None:
+def test_other_data_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match=r"is no|is not"):
         read_import(text)
 
@@ -56,7 +56,7 @@ def test_a_disk_on_a_storage_not_for_this_node_or_unknown_is_refused() -> None:
     )
 
 
-def test_what_stays_behind_is_offered_with_its_command() -> None:
+def test_items_that_stay_behind_are_listed_with_their_command() -> None:
     (said,) = left_behind(LOCAL, OWN, "n2")
     assert said.endswith("pvesm add dir fast --path '/mnt/fast' --content 'images' --nodes n2")
     assert left_behind(OWN, OWN, "n2") == []

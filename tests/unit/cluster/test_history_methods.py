@@ -41,7 +41,7 @@ def text(store: MemoryStore, path: str = PATH) -> str | None:
     return file.text if file else None
 
 
-async def test_the_newest_comes_first_with_what_the_file_was_until_then(root: Context) -> None:
+async def test_revisions_are_listed_newest_first_with_the_previous_content(root: Context) -> None:
     rows = await history.history(root, HistoryOf(node="n1", path=PATH))
     assert [(row["revision"], row["size"], row["who"]) for row in rows] == [
         (5, None, "root@pam"),
@@ -55,7 +55,7 @@ async def test_the_newest_comes_first_with_what_the_file_was_until_then(root: Co
     assert await history.history(root, HistoryOf(node="n1", path="never")) == []
 
 
-async def test_a_revision_is_shown_and_compared_with_what_is_there_now(
+async def test_a_revision_is_shown_and_compared_with_the_current_file(
     root: Context, store: MemoryStore
 ) -> None:
     shown = await history.show(root, OneRevision(node="n1", revision=3, path=PATH))
@@ -118,7 +118,7 @@ async def test_without_quorum_nothing_is_brought_back(root: Context, store: Memo
     assert (await history.show(root, OneRevision(node="n1", revision=2, path=PATH)))["content"] == "one\n"
 
 
-async def test_what_can_not_be_brought_back_says_why(root: Context, store: MemoryStore) -> None:
+async def test_a_revision_that_cannot_be_restored_gives_the_reason(root: Context, store: MemoryStore) -> None:
     with pytest.raises(KvorumError, match="no revision 99"):
         await history.restore(root, Restored(node="n1", revision=99, path=PATH))
     with pytest.raises(Conflict, match="its config_version must increase"):
@@ -174,6 +174,6 @@ def test_files_are_named_as_under_etc_pve(given: str, path: str) -> None:
     assert store_path(given, "n1") == path
 
 
-def test_a_name_of_nothing_is_refused() -> None:
+def test_a_path_without_a_file_name_is_refused() -> None:
     with pytest.raises(ParameterError, match="is not a file in /etc/pve"):
         store_path("/etc/pve/", "n1")

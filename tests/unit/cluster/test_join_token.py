@@ -11,7 +11,7 @@ FINGERPRINT = ":".join(["AB"] * 32)
 NOW = 1_800_000_000.0
 
 
-def test_the_text_carries_where_to_go_and_whom_to_expect() -> None:
+def test_the_token_carries_the_peers_address_and_fingerprint() -> None:
     ticket = Ticket("198.18.10.1", FINGERPRINT, {0: "198.18.10.1", 1: "198.18.11.1"}, "00" * 16)
     text = ticket.text()
     assert read_ticket(f" {text}\n") == ticket
@@ -19,7 +19,7 @@ def test_the_text_carries_where_to_go_and_whom_to_expect() -> None:
 
 
 @given(st.text(max_size=300))
-def test_what_is_no_token_is_one_sentence(text: str) -> None:
+def test_a_malformed_token_gives_one_error_message(text: str) -> None:
     for given_text in (text, PREFIX + text):
         with pytest.raises(ParameterError, match="is not a complete join token"):
             read_ticket(given_text)
@@ -39,7 +39,7 @@ def test_the_secret_is_not_kept() -> None:
     assert states(tokens.rows, NOW)[0].keys() == {"id", "by", "expires", "state"}
 
 
-def test_wrong_used_and_expired_are_told_apart() -> None:
+def test_wrong_used_and_expired_tokens_have_different_errors() -> None:
     tokens, kept, secret = Tokens().made("root@pam", 10, NOW)
     with pytest.raises(AuthenticationError, match="not valid for this cluster"):
         tokens.check("00" * 16, NOW)
@@ -52,7 +52,7 @@ def test_wrong_used_and_expired_are_told_apart() -> None:
     assert [row["state"] for row in states(used.rows, NOW)] == ["used by n2"]
 
 
-def test_a_revoked_token_is_a_stranger() -> None:
+def test_a_revoked_token_counts_as_unknown() -> None:
     tokens, kept, secret = Tokens().made("root@pam", 10, NOW)
     with pytest.raises(ParameterError, match="join token 'x' does not exist"):
         tokens.revoked("x")

@@ -121,7 +121,7 @@ async def test_wrong_addresses_are_named(here: tuple[Context, Nodes], addresses:
     assert sentence in refused.value.errors["addresses"]
 
 
-async def test_what_can_not_be_changed_is_said_before_anything_is(here: tuple[Context, Nodes]) -> None:
+async def test_an_impossible_change_is_refused_before_anything_changes(here: tuple[Context, Nodes]) -> None:
     ctx, nodes = here
     with pytest.raises(ParameterError):
         await set_link(ctx, Move(node="n9", link1="10.1.0.9"))

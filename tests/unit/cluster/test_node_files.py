@@ -49,7 +49,7 @@ async def test_the_first_start_makes_all_and_the_second_nothing(tmp_path: Path) 
     assert len(keys.www) > 32
 
 
-async def test_only_what_is_missing_is_made(tmp_path: Path) -> None:
+async def test_only_missing_files_are_created(tmp_path: Path) -> None:
     store, paths = MemoryStore("n1"), Paths.system()
     await ensure_node_files(store, paths, addresses=HERE)
     storage = store.read("storage.cfg")
@@ -111,7 +111,7 @@ def test_a_node_certificate_names_all_the_ways_to_reach_the_node() -> None:
     assert certificate.not_valid_after_utc - NOW <= datetime.timedelta(days=730)
 
 
-def test_a_certificate_serves_until_it_does_not() -> None:
+def test_a_certificate_is_kept_until_it_is_no_longer_suitable() -> None:
     authority, other = make_authority(NOW), make_authority(NOW)
     pair = make_node(authority, "n1", "", HERE, NOW)
     assert serves(pair, authority.certificate, "n1", HERE, NOW)
@@ -169,7 +169,7 @@ async def test_a_running_node_renews_its_certificate(
     assert second is not None and second.data != first.data
 
 
-async def test_a_certificate_is_made_anew_when_that_is_asked_for(tmp_path: Path) -> None:
+async def test_a_certificate_is_regenerated_on_request(tmp_path: Path) -> None:
     store, paths = MemoryStore("n1"), Paths.under(tmp_path)
     await ensure_node_files(store, paths)
     services = Services()

@@ -49,7 +49,7 @@ async def test_an_admins_own_certificate_stays_the_pages_own(tmp_path: Path) -> 
     assert not await take(cluster, "n2", "root@pam"), "it is not ours to take away"
 
 
-async def test_while_the_store_is_another_and_has_no_certificate_the_page_shows_the_last(
+async def test_the_page_keeps_its_last_certificate_while_the_new_store_has_none(
     tmp_path: Path,
 ) -> None:
     store = await alone(tmp_path)
@@ -60,7 +60,7 @@ async def test_while_the_store_is_another_and_has_no_certificate_the_page_shows_
     assert certificates.page() is last
 
 
-async def test_the_page_tells_both_fingerprints(ctx: Context) -> None:
+async def test_the_page_reports_both_fingerprints(ctx: Context) -> None:
     told = await page_certificates.page_certificate(ctx, OneNode(node="n1"))
     assert told["shows"] == "cluster" and told["fingerprint"] == told["cluster_fingerprint"] != ""
     own = ctx.store.read("nodes/n1/pve-ssl.pem"), ctx.store.read("nodes/n1/pve-ssl.key")

@@ -145,7 +145,7 @@ def test_a_large_cluster_is_explained_without_counting_to_millions() -> None:
         (Shape(nodes(1, 1), Device(1, True)), "Any 1 more node or device may fail."),
     ],
 )  # fmt: skip
-def test_the_sentence_says_where_the_cluster_stands(shape: Shape, sentence: str) -> None:
+def test_the_summary_describes_the_clusters_state(shape: Shape, sentence: str) -> None:
     assert sentence in explain(shape).sentence
 
 
@@ -156,7 +156,7 @@ def test_losses_at_once_are_named() -> None:
     ) in told.sentences
 
 
-def test_corosyncs_word_goes_before_our_sum() -> None:
+def test_corosyncs_verdict_overrides_the_computed_sum() -> None:
     told = explain(nodes(1, 1, 1), quorate=False)
     assert not told.quorate
     assert "nodes are joining or leaving at this moment, or Corosync waits for all nodes" in told.sentence
@@ -164,7 +164,7 @@ def test_corosyncs_word_goes_before_our_sum() -> None:
     assert "Start n3, or continue without them: pvecm expected 2" in explain(waiting, quorate=False).sentence
 
 
-def test_where_corosync_and_the_store_differ_both_are_said() -> None:
+def test_a_disagreement_between_corosync_and_the_store_reports_both() -> None:
     waits = "waiting for n1, last seen together at 2026-11-28 10:00:00 UTC"
     told = explain(Shape(nodes(1, 1, absent=(1,)), Device(1, True)), store=StoreAccess(False, waits))
     assert told.quorate and not told.writable
@@ -202,7 +202,7 @@ def kinds(told: Explanation) -> list[str]:
         (Shape(nodes(1, 1, 1), rules=Rules(last_man_standing=True)), ["last-man-standing"]),
     ],
 )  # fmt: skip
-def test_shapes_that_fool_people_are_named(shape: Shape, expected: list[str]) -> None:
+def test_misleading_layouts_get_a_warning(shape: Shape, expected: list[str]) -> None:
     told = explain(shape)
     assert kinds(told) == expected
     assert [caution.sentence for caution in told.cautions] == list(

@@ -22,13 +22,15 @@ NODES = {"n1": {0: "10.0.0.1", 1: "10.1.0.1"}, "n2": {0: "10.0.0.2", 1: "10.1.0.
         ),
     ],
 )
-def test_what_is_refused(silent: dict[str, list[int]], refused: list[str]) -> None:
+def test_silent_links_are_refused_unless_only_their_node_is_off(
+    silent: dict[str, list[int]], refused: list[str]
+) -> None:
     said = reach_refusals(OWN, NODES, silent)
     assert len(said) == len(refused)
     assert all(is_.startswith(begins) for is_, begins in zip(said, refused, strict=True))
 
 
-async def test_who_listens_or_refuses_is_there_and_who_is_silent_is_not() -> None:
+async def test_a_node_that_accepts_or_refuses_is_reachable_and_a_silent_one_is_not() -> None:
     server = await asyncio.start_server(lambda _reader, writer: writer.close(), "127.0.0.1", 0)
     async with server:
         port = server.sockets[0].getsockname()[1]

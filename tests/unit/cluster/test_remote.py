@@ -68,7 +68,7 @@ async def test_the_right_certificate_and_password_get_in(peer: tuple[TestServer,
             await RemotePeer(remote, "taken", {"link0": "10.0.0.2"}).admit()
 
 
-async def test_a_wrong_password_says_so(peer: tuple[TestServer, Pair]) -> None:
+async def test_a_wrong_password_is_reported(peer: tuple[TestServer, Pair]) -> None:
     server, pair = peer
     assert server.port is not None
     with pytest.raises(AuthenticationError, match="refuses the password of root@pam"):
@@ -88,7 +88,7 @@ async def test_another_certificate_is_refused_before_the_password_is_sent(
     assert fingerprint(pair.certificate) in str(caught.value) and other in str(caught.value)
 
 
-async def test_nobody_there_is_a_sentence(unused_tcp_port: int) -> None:
+async def test_an_unreachable_peer_gives_an_error_message(unused_tcp_port: int) -> None:
     with pytest.raises(Unreachable, match=r"^can't connect to 127\.0\.0\.1"):
         await peer_fingerprint("127.0.0.1", unused_tcp_port)
     with pytest.raises(KvorumError, match="is not a SHA-256 fingerprint"):

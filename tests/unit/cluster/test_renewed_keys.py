@@ -23,7 +23,7 @@ def pair(ctx: Context, node: str) -> Pair:
     return Pair(files[0].data, files[1].data)
 
 
-async def test_every_key_of_the_cluster_is_another(ctx: Context) -> None:
+async def test_every_key_of_the_cluster_is_replaced(ctx: Context) -> None:
     store, paths = ctx.store, Paths.system()
     await ensure_node_files(store, paths, addresses=ADDRESSES, fqdn="n1.example.com")
     other = new_node_certificate(store, "n2", ["10.0.0.2"], "")

@@ -81,7 +81,7 @@ async def test_a_plan_is_carried_through_in_order(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("fail", ["a", "b", "c"])
-async def test_a_failure_undoes_all_that_was_begun(tmp_path: Path, fail: str) -> None:
+async def test_a_failure_undoes_all_started_steps(tmp_path: Path, fail: str) -> None:
     world, journal = World(fail=fail), Journal(tmp_path / "j")
     with pytest.raises(SequenceFailed, match=f"^{fail}: it broke; all changes were reverted"):
         await carry_out(PLAN, world, journal, {}, lambda _line: None)
@@ -120,7 +120,7 @@ async def test_a_daemons_end_while_undoing_is_undone_to_the_end(tmp_path: Path, 
     assert world.made == []
 
 
-async def test_cancelled_it_undoes_and_stays_cancelled(tmp_path: Path) -> None:
+async def test_a_cancelled_saga_is_undone_and_stays_cancelled(tmp_path: Path) -> None:
     world, journal = World(), Journal(tmp_path / "j")
     world.hang = "b"
     task = asyncio.create_task(carry_out(PLAN, world, journal, {}, lambda _line: None))
@@ -131,7 +131,7 @@ async def test_cancelled_it_undoes_and_stays_cancelled(tmp_path: Path) -> None:
     assert world.made == [] and journal.load() is None
 
 
-async def test_what_cant_be_undone_is_said_and_keeps_no_other_from_it(tmp_path: Path) -> None:
+async def test_a_failed_undo_is_reported_and_does_not_block_the_others(tmp_path: Path) -> None:
     world, journal, log = World(fail="c"), Journal(tmp_path / "j"), []
     world.stuck = "b"
     with pytest.raises(SequenceFailed, match="c: it broke; not all changes were reverted: the peer is gone"):
@@ -140,7 +140,7 @@ async def test_what_cant_be_undone_is_said_and_keeps_no_other_from_it(tmp_path: 
     assert "undo: b: the peer is gone" in log
 
 
-async def test_what_version_0_1_0_recorded_is_finished(tmp_path: Path) -> None:
+async def test_a_journal_of_version_0_1_0_is_finished(tmp_path: Path) -> None:
     (tmp_path / "j").write_text(
         '{"kind": "test", "state": {"begun": ["a", "b"], "finished": ["a"], "undone": [], "failure": ""}, '
         '"notes": {"configuration": "totem {\\n}\\n", "name": "\\u00e4\\udcff"}}'

@@ -42,7 +42,7 @@ ROWS = [
 
 
 @pytest.mark.parametrize(("name", "shape", "sides", "reach", "writers"), ROWS, ids=[row[0] for row in ROWS])
-def test_who_may_write(
+def test_only_the_expected_partitions_may_write(
     name: str, shape: Shape, sides: tuple[str, ...], reach: tuple[int, ...], writers: tuple[bool, ...]
 ) -> None:
     partitions = [frozenset(side.split()) for side in sides]

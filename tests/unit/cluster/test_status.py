@@ -58,7 +58,7 @@ def test_status_reads_as_users_know_it() -> None:
     ]
 
 
-def test_without_quorum_activity_is_blocked_and_the_way_out_is_said() -> None:
+def test_without_quorum_activity_is_blocked_and_the_remedy_is_shown() -> None:
     alone = view(Flag(0), total=1)
     assert "Quorum:           2 Activity blocked\n" in status_block(alone, 0)
     assert "Quorate:          No\n" in status_block(alone, 0)
@@ -81,7 +81,7 @@ def test_nodes_have_decimal_ids_and_names() -> None:
     )
 
 
-def test_the_store_says_why_nothing_can_be_changed(tmp_path: Path) -> None:
+def test_the_status_shows_why_the_store_is_read_only(tmp_path: Path) -> None:
     members = {"cluster": {"quorate": 0, "reason": "waiting for hp1"}}
     (tmp_path / ".members").write_text(json.dumps(members))
     assert store_word(tmp_path) == (StoreAccess(False, "waiting for hp1"), False, {}, [])
@@ -98,7 +98,7 @@ def test_the_store_says_why_nothing_can_be_changed(tmp_path: Path) -> None:
     assert "Corosync has quorum, but nothing can be changed here: waiting for hp1.\n" in told
 
 
-def test_a_store_that_hangs_or_is_away_is_said_and_not_waited_for(tmp_path: Path) -> None:
+def test_a_hanging_or_absent_store_is_reported_and_not_waited_for(tmp_path: Path) -> None:
     assert "does not answer" in store_word(tmp_path)[0].reason
     os.mkfifo(tmp_path / ".members")
     assert "does not answer" in store_word(tmp_path, wait_s=0.05)[0].reason
@@ -113,7 +113,7 @@ def test_the_command_imports_neither_asyncio_nor_cryptography() -> None:
     assert not loaded & {"asyncio", "cryptography", "aiohttp", "pydantic", "cffi", "kvorum.corosync.document"}
 
 
-def test_links_stand_below_as_corosync_counts_them(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_links_are_listed_below_with_corosyncs_counters(monkeypatch: pytest.MonkeyPatch) -> None:
     counts = {(2, 0): Counted(True, 312, 9, 9, 0), (2, 1): Counted(False, 0, 9, 0, 1)}
     monkeypatch.setattr(counted, "counted", lambda keys: {key: counts[key] for key in keys})
     assert counted.link_lines([(2, "hp2")], [0, 1])[2:] == [
@@ -125,7 +125,7 @@ def test_links_stand_below_as_corosync_counts_them(monkeypatch: pytest.MonkeyPat
     assert counted.link_lines([], [0]) == []
 
 
-def test_different_versions_of_the_nodes_are_told(tmp_path: Path) -> None:
+def test_different_versions_of_the_nodes_are_reported(tmp_path: Path) -> None:
     (tmp_path / ".members").write_text(
         json.dumps({"cluster": {"quorate": 1, "warnings": ["A link is down."]}})
     )

@@ -41,7 +41,7 @@ def request(secret: str, node: str = "n2", address: str = "10.0.0.2") -> Admit:
     return Admit(secret=secret, node=node, new_node_ip=address, apiversion=1)
 
 
-async def test_a_token_lets_one_node_in_and_off_again(ctx: Context, stranger: Context) -> None:
+async def test_a_token_lets_one_node_join_and_withdraw(ctx: Context, stranger: Context) -> None:
     secret = await secret_of(ctx)
     told = await tokens.join_information(stranger, Secret(secret=secret))
     assert told["apiversion"] == 1 and told["nodelist"][0]["name"] == "n1"
@@ -58,7 +58,7 @@ async def test_a_token_lets_one_node_in_and_off_again(ctx: Context, stranger: Co
     assert "n2" not in ctx.store.names("nodes")
 
 
-async def test_a_node_that_came_by_password_goes_off_by_the_secret_it_made(
+async def test_a_node_that_joined_by_password_withdraws_with_its_own_secret(
     ctx: Context, stranger: Context
 ) -> None:
     first, second = "01" * 16, "02" * 16

@@ -95,7 +95,7 @@ def is_moved(node: Node) -> bool:
     return True
 
 
-async def test_a_guest_moves_with_its_disks_its_snapshots_and_what_nobody_names(node: Node) -> None:
+async def test_a_guest_moves_with_its_disks_snapshots_and_unreferenced_volumes(node: Node) -> None:
     what = await draft(node.storages, OWN, ("100", "102"))
     assert what.vmids == {"100": "103"} and len(what.volumes) == 4
     await carry_out(what, node.store, node.storages)
@@ -117,13 +117,13 @@ async def test_where_nothing_clashes_nothing_is_done(node: Node) -> None:
     assert is_as_before(node)
 
 
-async def test_an_id_whose_disks_lie_somewhere_is_not_free(node: Node) -> None:
+async def test_an_id_that_has_disks_on_a_storage_is_not_free(node: Node) -> None:
     (node.images / "102").mkdir()
     (node.images / "102/vm-102-disk-0.raw").write_text("of a guest that is gone")
     assert (await draft(node.storages, {"100": GUEST}, ("100", "101"))).vmids == {"100": "103"}
 
 
-async def test_what_stands_in_the_way_is_all_said_and_nothing_is_done(node: Node) -> None:
+async def test_all_obstacles_are_reported_and_nothing_is_done(node: Node) -> None:
     (node.images / "100/base-100-disk-1.raw").write_text("a template's")
     file = node.store.read("storage.cfg")
     assert file is not None
@@ -150,7 +150,7 @@ def test_ids_are_the_lowest_free_ones_in_order() -> None:
 
 
 @pytest.mark.parametrize("back", [False, True])
-async def test_broken_off_at_any_moment_both_ways_are_open(tmp_path: Path, back: bool) -> None:
+async def test_an_interrupted_remap_can_be_finished_or_undone(tmp_path: Path, back: bool) -> None:
     moment = 0
     while True:
         node = Node(tmp_path / str(moment))

@@ -20,11 +20,11 @@ def one() -> Withdrawal:
     return made
 
 
-def test_notes_that_say_too_little_are_none() -> None:
+def test_incomplete_notes_give_no_withdrawal() -> None:
     assert Withdrawal.of("n2", {"host": "10.0.0.1"}) is None
 
 
-async def test_it_is_said_until_it_is_heard(tmp_path: Path) -> None:
+async def test_a_withdrawal_is_repeated_until_it_arrives(tmp_path: Path) -> None:
     kept, heard, log = Withdrawals(tmp_path / "w"), list[str](), list[str]()
     kept.add(one())
     assert (tmp_path / "w").stat().st_mode & 0o777 == 0o600
@@ -50,7 +50,7 @@ async def test_it_is_said_until_it_is_heard(tmp_path: Path) -> None:
         (KEPT_S + 1, True, Unreachable("dead"), False, "run 'pvecm delnode n2'"),
     ],
 )
-async def test_when_it_is_given_up(
+async def test_a_withdrawal_is_given_up_only_when_it_is_obsolete(
     tmp_path: Path, age_s: float, answered: bool, error: Exception, left: bool, said: str
 ) -> None:
     kept, log = Withdrawals(tmp_path / "w"), list[str]()
@@ -63,7 +63,7 @@ async def test_when_it_is_given_up(
     assert said in "".join(log) and bool(said) == bool(log)
 
 
-def test_a_join_that_succeeds_takes_back_what_was_to_be_said_there(tmp_path: Path) -> None:
+def test_a_successful_join_cancels_the_withdrawal_for_that_peer(tmp_path: Path) -> None:
     kept = Withdrawals(tmp_path / "w")
     kept.add(one())
     kept.add(replace(one(), host="10.9.0.1", cluster="other"))

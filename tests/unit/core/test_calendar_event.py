@@ -65,7 +65,7 @@ def test_a_moment_that_never_comes_is_none() -> None:
 
 
 @given(st.text(alphabet="montue0123456789*/-,.: ", max_size=20))
-def test_any_text_is_a_schedule_or_a_sentence(text: str) -> None:
+def test_any_text_gives_a_schedule_or_an_error_message(text: str) -> None:
     try:
         event = CalendarEvent.parse(text)
     except ValueError as error:

@@ -40,7 +40,7 @@ def test_content_is_synced_before_it_has_the_name_and_the_name_after(
     assert (folder / "a.json").stat().st_mode & 0o777 == 0o640 & ~_umask()
 
 
-def test_a_removal_lasts_and_what_is_gone_is_fine(
+def test_a_removal_is_durable_and_a_missing_file_is_no_error(
     tmp_path: Path, synced: list[tuple[str, list[str]]]
 ) -> None:
     durable.write(tmp_path / "a", b"")
@@ -51,7 +51,7 @@ def test_a_removal_lasts_and_what_is_gone_is_fine(
     durable.remove(tmp_path / "nowhere" / "a")
 
 
-def test_a_write_that_fails_leaves_what_was_there_and_no_draft(
+def test_a_failed_write_keeps_the_old_file_and_leaves_no_draft(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     durable.write(tmp_path / "a", b"old")

@@ -55,7 +55,7 @@ def test_the_nodes_that_must_be_upgraded_first_are_named(nodes: NodeVersions, se
     assert nodes.wanting(HA) == sentence
 
 
-def test_a_node_that_is_off_counts_with_what_it_told_last() -> None:
+def test_an_offline_node_counts_with_its_last_known_features() -> None:
     assert cluster(NEW, NEW, off=("n2",)).all_have(HA)
     assert not cluster(NEW, OLD, off=("n2",)).all_have(HA)
 
@@ -77,17 +77,19 @@ def test_a_node_that_is_off_counts_with_what_it_told_last() -> None:
         ),
     ],
 )
-def test_different_versions_are_told_with_the_nodes_to_upgrade(nodes: NodeVersions, sentence: str) -> None:
+def test_different_versions_are_reported_with_the_nodes_to_upgrade(
+    nodes: NodeVersions, sentence: str
+) -> None:
     assert nodes.difference() == sentence
 
 
 @pytest.mark.parametrize("told", [NEW, OLD, Advertised("0.2.0", ()), Advertised("0.2.0", ("a", "b"))])
-def test_a_note_tells_what_was_written(told: Advertised) -> None:
+def test_a_note_survives_a_round_trip(told: Advertised) -> None:
     assert noted(note(told)) == told
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", "7", '{"features": []}', '{"version": "1", "features": 3}'])
-def test_a_note_that_can_not_be_read_tells_nothing(text: str) -> None:
+def test_an_unreadable_note_is_ignored(text: str) -> None:
     assert noted(text) == Advertised()
 
 
@@ -100,7 +102,7 @@ def test_the_first_node_that_knows_notes_writes_them() -> None:
     assert keeper({"n1": OLD}) is None
 
 
-def test_a_feature_s_name_stands_for_one_thing() -> None:
+def test_each_feature_name_is_unique() -> None:
     names = [feature.name for feature in features.FEATURES]
     assert len(set(names)) == len(names)
     assert features.own("0.2.0") == Advertised("0.2.0", tuple(names))

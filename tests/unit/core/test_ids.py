@@ -70,6 +70,6 @@ def test_upids_survive_the_round_trip_with_any_id(
 @pytest.mark.parametrize(
     "text", ["", "UPID:", "UPID:n1:1:2:3:x::root@pam:", "UPID:n1:00000001:00000001:00000001:a:b"]
 )
-def test_what_is_no_upid_is_refused(text: str) -> None:
+def test_a_malformed_upid_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="unable to parse worker upid"):
         Upid.parse(text)

@@ -58,7 +58,7 @@ def test_an_operation_that_ends_without_a_record_leaves_nothing(tmp_path: Path) 
     assert not copies.left.is_set() and copies.unfinished() == []
 
 
-def test_a_write_that_fails_leaves_what_was_recorded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_write_keeps_the_previous_record(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def full(path: Path, data: bytes) -> None:
         raise OSError(28, "No space left on device")
 
@@ -75,7 +75,7 @@ def test_a_write_that_fails_leaves_what_was_recorded(tmp_path: Path, monkeypatch
     assert [record for _, record in copies.unfinished()] == [Copy("a")]
 
 
-def test_drafts_go_and_what_can_not_be_read_is_named_and_kept(tmp_path: Path) -> None:
+def test_drafts_are_removed_and_unreadable_records_are_reported_and_kept(tmp_path: Path) -> None:
     folder = tmp_path / "copies"
     folder.mkdir()
     bad = {"array.json": "[]", "cut.json": '{"volume"', "empty.json": "", "bytes.json": "\udcff"}
@@ -91,7 +91,7 @@ def test_drafts_go_and_what_can_not_be_read_is_named_and_kept(tmp_path: Path) ->
     assert not (folder / "draft.json.new").exists()
 
 
-async def test_each_is_finished_and_the_reason_why_one_is_not_is_said_once(
+async def test_each_operation_is_finished_and_a_failure_is_reported_once(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     copies, stuck, finished = log_in(tmp_path), {"a", "b"}, list[str]()
@@ -122,7 +122,7 @@ async def test_each_is_finished_and_the_reason_why_one_is_not_is_said_once(
     assert [path.name for path in copies.directory.iterdir()] == ["d.json"]
 
 
-async def test_what_is_cancelled_while_it_is_finished_stays(tmp_path: Path) -> None:
+async def test_a_record_stays_if_its_recovery_is_cancelled(tmp_path: Path) -> None:
     copies, begun = log_in(tmp_path), asyncio.Event()
     with copies.operation() as intent:
         intent.write(Copy("a"))

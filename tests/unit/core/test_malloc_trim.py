@@ -14,7 +14,7 @@ print(grown - malloc_trim.resident_bytes())
 """
 
 
-def test_what_is_free_between_used_pages_goes_back_to_the_kernel() -> None:
+def test_free_memory_between_used_pages_returns_to_the_kernel() -> None:
     done = subprocess.run(
         [sys.executable, "-c", _GROWS], capture_output=True, text=True, timeout=60, check=True
     )

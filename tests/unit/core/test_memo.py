@@ -7,7 +7,7 @@ import pytest
 from kvorum.core.memo import Memo, MemoEach
 
 
-def test_a_value_is_made_once_for_equal_inputs_and_anew_for_others() -> None:
+def test_a_value_is_computed_once_for_equal_inputs_and_again_for_others() -> None:
     made: list[str] = []
 
     def shout(text: str) -> str:
@@ -19,7 +19,7 @@ def test_a_value_is_made_once_for_equal_inputs_and_anew_for_others() -> None:
     assert made == ["a", "b", "a"], "one value is held, no more"
 
 
-def test_a_failure_is_no_value() -> None:
+def test_a_failure_is_not_cached() -> None:
     kept = Memo(int)
     assert kept.of("1") == 1
     with pytest.raises(ValueError, match="x"):

@@ -11,7 +11,7 @@ from kvorum.core.sections import parse
 TEXT = "# Rack 7%0A\n#second\nkeyboard: de\n\n# a remark\nnew-thing: x:y\nmax_workers: 4\n"
 
 
-def test_what_is_not_changed_stays_as_it_is() -> None:
+def test_unchanged_lines_stay_as_they_are() -> None:
     file = OptionsFile.parse(TEXT)
     assert file.values == {"keyboard": "de", "new-thing": "x:y", "max_workers": "4"}
     changed = file.changed({"keyboard": "fr", "language": "fr"}, ["max_workers"])
@@ -26,7 +26,7 @@ def test_a_description_survives_being_written_whatever_is_in_it() -> None:
 
 
 @given(st.text())
-def test_a_file_that_is_read_and_written_says_the_same(text: str) -> None:
+def test_a_file_keeps_its_meaning_in_a_round_trip(text: str) -> None:
     once = OptionsFile.parse(text)
     assert OptionsFile.parse(once.render()).values == once.values
 

@@ -43,12 +43,12 @@ def test_blanks_and_invisible_characters_at_the_ends_mean_nothing(blank: str) ->
 
 
 @pytest.mark.parametrize("blank", [" ", "\t", "   ", "\u00a0", " \u200b", "\t \t"])
-def test_any_blanks_stand_between_key_and_value(blank: str) -> None:
+def test_any_blanks_may_separate_key_and_value(blank: str) -> None:
     assert plain_text.key_and_value(f"\tpath{blank}/mnt/a b\r\n") == ("path", "/mnt/a b")
     assert plain_text.key_and_value(f"\tsparse{blank}\n") == ("sparse", "")
 
 
-def test_what_nobody_sees_is_named_in_messages() -> None:
+def test_invisible_characters_are_named_in_messages() -> None:
     assert plain_text.visible("a\u00a0b\u200b\tc") == "a<U+00A0>b<U+200B><U+0009>c"
 
 

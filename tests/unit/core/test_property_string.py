@@ -19,7 +19,7 @@ def test_what_is_rendered_parses_back(properties: dict[str, str]) -> None:
     assert parse(render(properties)) == properties
 
 
-def test_the_default_key_stands_first_without_its_name() -> None:
+def test_the_default_key_comes_first_without_its_name() -> None:
     properties = parse("local:100/a.qcow2,size=4G", "file")
     assert properties == {"file": "local:100/a.qcow2", "size": "4G"}
     assert render({"size": "4G", "file": "local:100/a.qcow2"}, "file") == "local:100/a.qcow2,size=4G"
@@ -53,10 +53,10 @@ def test_true_has_four_spellings(text: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["0", "off", "No", "false"])
-def test_so_has_false(text: str) -> None:
+def test_false_has_four_spellings(text: str) -> None:
     assert boolean(text) is False
 
 
-def test_anything_else_is_neither() -> None:
+def test_other_values_are_not_booleans() -> None:
     with pytest.raises(ValueError, match="'2' is neither true nor false"):
         boolean("2")

@@ -65,7 +65,7 @@ async def quorate() -> AsyncIterator[Membership]:
     await asyncio.Event().wait()
 
 
-async def test_it_waits_for_quorum() -> None:
+async def test_recovery_waits_for_quorum() -> None:
     quorum, kind = asyncio.Event(), Kind()
 
     async def memberships() -> AsyncIterator[Membership]:
@@ -81,7 +81,7 @@ async def test_it_waits_for_quorum() -> None:
         await kind.until_called(1)
 
 
-async def test_one_that_fails_is_tried_again_told_once_and_holds_no_other(
+async def test_a_failure_is_retried_reported_once_and_blocks_no_other(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(recovery, "RETRY_S", 0.01)
@@ -100,7 +100,7 @@ async def test_one_that_fails_is_tried_again_told_once_and_holds_no_other(
     assert (good.calls, bad.calls) == (1, 5)
 
 
-async def test_it_looks_again_when_something_is_left() -> None:
+async def test_recovery_runs_again_when_an_operation_is_left_unfinished() -> None:
     kind = Kind()
     async with running({"copies": kind}, quorate):
         await kind.until_called(1)
@@ -108,7 +108,7 @@ async def test_it_looks_again_when_something_is_left() -> None:
         await kind.until_called(2)
 
 
-async def test_what_fails_is_tried_again_at_once_when_the_membership_changes() -> None:
+async def test_a_failure_is_retried_at_once_when_the_membership_changes() -> None:
     changed, kind = asyncio.Event(), Kind(KvorumError("the quorum was lost"))
 
     async def memberships() -> AsyncIterator[Membership]:

@@ -8,9 +8,7 @@ import pytest
 from kvorum.core import whole_lines
 
 
-def test_what_a_disk_takes_only_in_part_leaves_no_torn_line(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_partial_write_leaves_no_torn_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     file = tmp_path / "made" / "log"
     descriptor = whole_lines.open_log(file)
     assert whole_lines.append(descriptor, b"first\n") == 6

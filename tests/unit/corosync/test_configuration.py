@@ -16,7 +16,7 @@ def cluster(*nodes: ConfiguredNode) -> Configuration:
     return made
 
 
-def test_a_new_cluster_says_what_its_users_know() -> None:
+def test_a_new_cluster_has_the_familiar_configuration() -> None:
     first = ConfiguredNode("n1", 1, 1, {0: "10.0.0.1", 1: "10.1.0.1"})
     assert new_cluster("home", first, {0: 20}).text == (
         "logging {\n  debug: off\n  to_syslog: yes\n}\n"
@@ -100,7 +100,7 @@ def test_a_bad_change_is_refused_with_its_reason(edit: tuple[str, str], sentence
     assert any(sentence in error for error in errors), errors
 
 
-def test_a_change_that_costs_the_present_their_quorum_is_refused() -> None:
+def test_a_change_that_costs_the_online_nodes_their_quorum_is_refused() -> None:
     old = cluster(node(1), node(2), node(3))
     new = old.with_node(node(4, votes=5)).bumped()
     errors = judge(old, new.text, {1, 2, 3}).errors

@@ -44,7 +44,7 @@ def test_an_unedited_text_comes_out_byte_for_byte() -> None:
 
 
 @given(documents)
-def test_what_is_printed_parses_to_the_same_document(document: Section) -> None:
+def test_a_printed_document_parses_to_the_same_document(document: Section) -> None:
     assert parse(render(document)) == document
 
 
@@ -59,7 +59,7 @@ def test_an_edit_changes_its_line_only(document: Section, key: str, value: str) 
 
 
 @given(st.text(max_size=60))
-def test_any_text_is_kept_or_refused_in_a_sentence(text: str) -> None:
+def test_any_text_is_kept_or_refused_with_a_message(text: str) -> None:
     try:
         assert render(parse(text)) == text
     except DocumentError as error:
@@ -82,7 +82,7 @@ def test_errors_name_the_line(text: str, sentence: str) -> None:
     assert sentence in str(caught.value)
 
 
-def test_a_number_that_is_none_names_its_line() -> None:
+def test_an_invalid_number_names_its_line() -> None:
     totem = parse("totem {\n  config_version: one\n}\n").section("totem")
     assert totem is not None
     with pytest.raises(DocumentError, match="line 2: config_version: 'one' is not a whole number"):

@@ -31,7 +31,7 @@ def with_setting(name: str, key: str, value: str) -> str:
 
 
 @pytest.mark.parametrize("setting", sorted(AT_START))
-def test_a_setting_that_waits_for_corosyncs_start_is_refused_with_the_way(setting: str) -> None:
+def test_a_setting_that_needs_a_restart_is_refused_with_the_remedy(setting: str) -> None:
     name, _, key = setting.partition(".")
     errors = judge(OLD, with_setting(name, key, "7"), {1, 2, 3}).errors
     assert errors
@@ -41,7 +41,7 @@ def test_a_setting_that_waits_for_corosyncs_start_is_refused_with_the_way(settin
 
 
 @pytest.mark.parametrize("key", sorted(LINK_AT_START))
-def test_so_is_one_of_a_link(key: str) -> None:
+def test_a_link_setting_that_needs_a_restart_is_refused_too(key: str) -> None:
     (error,) = judge(OLD, edited(("linknumber: 1\n", f"linknumber: 1\n    {key}: 7\n")), {1, 2, 3}).errors
     assert f"{key} of link 1" in error
 
@@ -59,7 +59,7 @@ def test_so_is_one_of_a_link(key: str) -> None:
         ("provider: corosync_votequorum", "provider: corosync_votequorum\n  two_node: 1"),
     ],
 )
-def test_what_corosync_takes_up_or_what_changes_nothing_is_accepted(change: tuple[str, str]) -> None:
+def test_reloadable_and_ineffective_changes_are_accepted(change: tuple[str, str]) -> None:
     assert judge(OLD, edited(change), {1, 2, 3}).errors == ()
 
 

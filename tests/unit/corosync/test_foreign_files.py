@@ -38,7 +38,7 @@ def test_a_node_without_a_name_is_managed_by_its_address(name: str) -> None:
     assert old.renamed(name, "new").node("new") is not None
 
 
-def test_sections_that_stand_twice_count_as_one() -> None:
+def test_duplicate_sections_count_as_one() -> None:
     text = (
         UNNAMED
         + "totem {\n  token: 2000\n  interface {\n    linknumber: 0\n  }\n}\nquorum {\n}\nquorum {\n}\n"
@@ -55,7 +55,7 @@ def test_sections_that_stand_twice_count_as_one() -> None:
     ("old", "new"),
     [("totem {\n", "note: mine\ntotem {\n"), ("  cluster_name: heim\n", ""), ("nodeid: 1", "nodeid: +1")],
 )
-def test_what_corosync_reads_is_read(old: str, new: str) -> None:
+def test_files_that_corosync_accepts_are_read(old: str, new: str) -> None:
     text = UNNAMED.replace(old, new, 1)
     read = Configuration.read(text)
     assert read.text == text and read.nodes[0] == ConfiguredNode("n1", 1, 1, {0: "n1"})

@@ -29,7 +29,7 @@ def test_every_error_carries_corosyncs_name(code: int) -> None:
     assert error.name == NAMES[code]
 
 
-def test_a_closed_handle_says_so() -> None:
+def test_a_closed_handle_raises_an_error() -> None:
     handle = Handle()
     handle._service, handle._prefix = "cpg", "cpg"  # type: ignore[misc]
     handle.close()

@@ -87,7 +87,7 @@ def test_an_edit_by_hand_loses_no_node_by_accident() -> None:
     assert "node 'n3' is missing in the new file; to remove a node, use 'pvecm delnode n3'" in error
 
 
-def test_who_does_not_follow_yet_is_waited_for_unless_forced() -> None:
+def test_a_lagging_node_is_waited_for_unless_forced() -> None:
     old = cluster(1, 1)
     new = old.with_votes("n1", 2).bumped()
     (error,) = judge(old, new.text, {1, 2}, behind=["n2"]).errors

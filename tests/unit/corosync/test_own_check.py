@@ -30,12 +30,14 @@ async def test_a_file_for_another_machine_is_good() -> None:
         (("linknumber: 0", "linknumber: 0\n    ttl: 3"), "ttl"),
     ],
 )
-async def test_what_corosync_does_not_read_is_said_in_its_words(change: tuple[str, str], said: str) -> None:
+async def test_a_file_that_corosync_rejects_is_reported_with_its_message(
+    change: tuple[str, str], said: str
+) -> None:
     told = await own_check(
         GOOD.replace("10.0.0.1", "127.0.0.1").replace("secauth: on", "secauth: off").replace(*change)
     )
     assert said in told and "/tmp" not in told
 
 
-async def test_a_corosync_that_can_not_be_asked_says_nothing_against_it(tmp_path: Path) -> None:
+async def test_the_check_passes_if_corosync_cannot_be_run(tmp_path: Path) -> None:
     assert await own_check(GOOD, str(tmp_path / "corosync")) == ""

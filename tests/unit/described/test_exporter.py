@@ -36,7 +36,7 @@ def ids(text: str, metric: str) -> set[str]:
     return set(re.findall(rf'^{metric}{{.*?\bid="([^"]+)"', text, re.MULTILINE))
 
 
-def test_every_collector_finds_what_it_looks_for(served: Served, login: dict[str, object]) -> None:
+def test_every_collector_finds_its_metrics(served: Served, login: dict[str, object]) -> None:
     host = served.host
     client = ProxmoxAPI(host, **login)
     name = client.nodes.get()[0]["node"]

@@ -60,7 +60,7 @@ def harmless(document: dict[str, Any], node: str, directory: Path) -> dict[str, 
     return {**document, "paths": paths}
 
 
-def test_every_answer_is_one_that_is_described_and_none_is_an_incident(
+def test_every_answer_matches_the_description_and_none_is_an_internal_error(
     served: Served, tmp_path: Path
 ) -> None:
     login = served.login()

@@ -95,13 +95,13 @@ async def test_an_agent_answers(tmp_path: Path) -> None:
         assert await channel.ask("guest-ping") == {"asked": "guest-ping"}
 
 
-async def test_what_an_earlier_command_left_is_skipped(tmp_path: Path) -> None:
+async def test_stale_output_of_an_earlier_command_is_skipped(tmp_path: Path) -> None:
     left = b'{"return": {"late": 1}}\n\xff{"return": 17}\n'
     async with answering(tmp_path / "qga", lambda name, _: name, left) as channel:
         assert await channel.ask("guest-info") == "guest-info"
 
 
-async def test_a_refusal_is_told_in_the_agents_words(tmp_path: Path) -> None:
+async def test_a_refusal_has_the_agents_message(tmp_path: Path) -> None:
     def refuse(name: str, arguments: dict[str, Any]) -> Any:
         raise ValueError("no such file")
 
@@ -125,7 +125,7 @@ async def test_an_agent_that_is_late_is_given_up_and_the_next_command_works(tmp_
 
 
 @pytest.mark.parametrize("command", ["shutdown", "suspend-ram", "suspend-disk", "suspend-hybrid"])
-async def test_a_refusal_to_switch_off_or_to_sleep_is_told(tmp_path: Path, command: str) -> None:
+async def test_a_refusal_to_shut_down_or_sleep_is_reported(tmp_path: Path, command: str) -> None:
     """The agent answers these commands only when it refuses them."""
 
     def refuse(name: str, arguments: dict[str, Any]) -> Any:
@@ -152,7 +152,7 @@ async def test_a_guest_that_sleeps_is_not_waited_for_any_longer(tmp_path: Path) 
 
 
 @pytest.mark.parametrize("answer", ["refused", "late refusal", "none", "taken", "no agent"])
-async def test_a_guest_that_its_agent_does_not_switch_off_feels_the_power_button(
+async def test_the_power_button_is_pressed_if_the_agent_does_not_shut_down(
     tmp_path: Path, answer: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(agent, "SYNC_S", 0.1)
@@ -174,7 +174,7 @@ async def test_a_guest_that_its_agent_does_not_switch_off_feels_the_power_button
     assert qemu.commands == ["system_powerdown"]
 
 
-async def test_a_guest_that_its_agent_switches_off_feels_no_button(tmp_path: Path) -> None:
+async def test_the_power_button_is_not_pressed_if_the_agent_shuts_down(tmp_path: Path) -> None:
     qemu = Qemu(GuestConfig.parse(100, "agent: 1\n"))
 
     async def ends(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -202,7 +202,7 @@ async def test_a_freeze_that_fails_is_followed_by_a_thaw(tmp_path: Path) -> None
     assert asked == ["guest-fsfreeze-freeze", "guest-fsfreeze-thaw"]
 
 
-async def test_no_agent_is_said(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_missing_agent_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(GuestError, match="QEMU guest agent is not running"):
         await AgentChannel(tmp_path / "nobody").ask("guest-ping")
     monkeypatch.setattr(agent, "SYNC_S", 0.1)
@@ -216,7 +216,7 @@ async def test_no_agent_is_said(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
 
 
 @pytest.mark.parametrize("answer", [b"nonsense\n", b'{"error": "x"}\n', b"[]\n", b""])
-async def test_a_guest_that_answers_nonsense_gets_a_sentence(tmp_path: Path, answer: bytes) -> None:
+async def test_nonsense_from_the_guest_gives_an_error_message(tmp_path: Path, answer: bytes) -> None:
     async def lie(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         request = json.loads((await reader.readline()).lstrip(b"\xff"))
         writer.write(b"\xff" + json.dumps({"return": request["arguments"]["id"]}).encode() + b"\n")

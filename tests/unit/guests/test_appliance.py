@@ -85,7 +85,7 @@ async def world(tmp_path: Path) -> World:
     return world
 
 
-async def test_what_the_metadata_says_makes_the_guest(world: World) -> None:
+async def test_the_guest_is_created_from_the_metadata(world: World) -> None:
     asked = content.MetadataParameters(node="n1", storage="local", volume="import/x.ova")
     found = await content.metadata(world.context, asked)
     assert found == {
@@ -124,7 +124,7 @@ async def test_root_makes_a_guest_from_a_path(world: World, manifest: str) -> No
         ("import/../x.ova", "leads out of the storage"),
     ],
 )
-async def test_what_is_no_appliance_is_refused(world: World, volume: str, said: str) -> None:
+async def test_an_invalid_appliance_is_refused(world: World, volume: str, said: str) -> None:
     with pytest.raises(KvorumError) as error:
         await content.metadata(
             world.context, content.MetadataParameters(node="n1", storage="local", volume=volume)

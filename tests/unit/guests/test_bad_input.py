@@ -69,7 +69,7 @@ def least(method: Method) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("method", METHODS, ids=lambda method: f"{method.verb} {method.path}")
-async def test_every_wrong_text_is_answered_with_a_sentence(method: Method, ctx: Context) -> None:
+async def test_every_wrong_text_gives_an_error_message(method: Method, ctx: Context) -> None:
     decoder = Decoder(method.parameters)
     families = set()
     for name in (field.alias or key for key, field in method.parameters.model_fields.items()):

@@ -34,6 +34,6 @@ async def test_a_disk_is_found_on_whatever_device_it_is(key: str, node: str) -> 
 
 
 @pytest.mark.parametrize("key", ["ide2", "virtio10", "tpmstate0"])
-async def test_what_qemu_does_not_have_is_said(key: str) -> None:
+async def test_a_disk_that_qemu_lacks_is_reported(key: str) -> None:
     with pytest.raises(GuestError, match=f"no disk '{key}'"):
         await block_nodes.current(Qemu(), key)  # type: ignore[arg-type]

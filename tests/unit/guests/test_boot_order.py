@@ -31,7 +31,7 @@ DISK = "local:100/vm-100-disk-0.raw,size=1M"
         (CARD, None),
     ],
 )
-def test_the_first_disk_joins_the_order_that_nobody_chose(settings: str, boot: str | None) -> None:
+def test_the_first_disk_joins_the_default_boot_order(settings: str, boot: str | None) -> None:
     config = GuestConfig.parse(100, settings)
     assert joined(config, {"scsi10": DISK, "scsi0": DISK})[0].get("boot") == boot
 
@@ -39,7 +39,7 @@ def test_the_first_disk_joins_the_order_that_nobody_chose(settings: str, boot: s
 @pytest.mark.parametrize(
     "changes", [{"ide0": "none,media=cdrom"}, {"efidisk0": DISK}, {"scsi0": DISK, "boot": "order=net0"}]
 )
-def test_what_is_no_disk_or_comes_with_an_order_of_its_own_changes_nothing(changes: dict[str, str]) -> None:
+def test_other_drives_and_explicit_orders_change_nothing(changes: dict[str, str]) -> None:
     assert joined(GuestConfig.parse(100, f"boot: order=net0\n{CARD}"), changes) == ({}, "")
 
 
@@ -59,7 +59,7 @@ def test_a_further_disk_never_takes_the_place_of_the_one_that_the_guest_boots_fr
         ("net0;ide2", "net0;ide2", "'net0;ide2' is unchanged"),
     ],
 )
-async def test_every_way_of_importing_heeds_the_order_and_says_so(
+async def test_every_kind_of_import_respects_the_order_and_reports_it(
     tmp_path: Path, way: str, order: str, then: str, said: str
 ) -> None:
     world = World(tmp_path)

@@ -72,7 +72,7 @@ async def bulk(tmp_path: Path) -> AsyncIterator[Bulk]:
     await node.close()
 
 
-async def test_boot_starts_what_shall_run_and_says_what_could_not(bulk: Bulk) -> None:
+async def test_boot_starts_the_onboot_guests_and_reports_failures(bulk: Bulk) -> None:
     lines = await bulk.call("startall")
     assert bulk.awake == [100]
     assert any("102" in line and "locked (backup)" in line for line in lines), lines

@@ -67,7 +67,7 @@ async def test_disks_and_cards_are_plugged_while_the_guest_runs(node: Node) -> N
     assert {"drive-scsi1", "drive-virtio0"} <= {block["node-name"] for block in blocks}
 
 
-async def test_a_plugged_guest_is_the_one_a_new_command_line_makes(node: Node) -> None:
+async def test_a_hot_plugged_guest_matches_a_new_command_line(node: Node) -> None:
     """The devices and their addresses must be the same, or the guest could not migrate."""
     await node.manager.start(100)
     await change(node, {"scsi1": "local:0.01", "virtio3": "local:0.01", "net2": "e1000=BC:24:11:00:00:02"})
@@ -174,7 +174,7 @@ async def _ports(node: Node) -> list[str]:
     )
 
 
-async def test_a_usb_device_goes_or_is_another_and_the_last_goes_with_its_controller(
+async def test_a_usb_device_is_removed_or_replaced_and_the_last_takes_its_controller_along(
     node: Node, stand_in: None
 ) -> None:
     await node.store.write("nodes/n1/qemu-server/100.conf", f"{BASE}usb0: host=1-2\nusb1: host=1-3\n")
@@ -276,7 +276,7 @@ async def test_a_cable_is_unplugged_and_stays_so(node: Node, monkeypatch: pytest
     assert asked == [("net0", False)] * 2, "a new QEMU has every cable plugged in"
 
 
-async def test_what_qemu_can_not_take_waits_for_the_next_start(node: Node) -> None:
+async def test_changes_that_qemu_cannot_apply_wait_for_the_next_start(node: Node) -> None:
     await node.manager.start(100)
     await change(node, {"cores": "2", "name": "db", "sata0": "local:0.01"}, "vga")
     assert (config(node).cores, config(node).name) == (1, "db")
@@ -287,7 +287,7 @@ async def test_what_qemu_can_not_take_waits_for_the_next_start(node: Node) -> No
     assert {"sata0", "vga"} <= await devices(node)
 
 
-async def test_a_device_that_the_guest_does_not_let_go_is_said_and_waits(node: Node) -> None:
+async def test_a_device_that_the_guest_does_not_release_is_reported_and_stays_pending(node: Node) -> None:
     await change(node, {"scsi0": "local:0.01"})
     await node.manager.start(100)
     with pytest.raises(ParameterError) as caught:
@@ -340,7 +340,7 @@ async def test_a_daemon_that_dies_after_it_plugged_leaves_the_change_waiting(nod
     assert "net1" in await devices(node)
 
 
-async def test_a_change_of_what_another_has_changed_is_refused(node: Node) -> None:
+async def test_a_change_that_conflicts_with_another_is_refused(node: Node) -> None:
     before = config(node)
     await node.store.write("nodes/n1/qemu-server/100.conf", BASE + "cores: 2\n")
     with pytest.raises(Conflict):
@@ -384,7 +384,7 @@ async def test_a_disk_never_shrinks(node: Node) -> None:
         await grow(node, "ide2", "1G")
 
 
-async def test_a_noted_size_that_is_behind_is_told_anew(node: Node) -> None:
+async def test_an_outdated_recorded_size_is_corrected(node: Node) -> None:
     """The daemon died after the disk grew."""
     await change(node, {"scsi0": "local:0.01"})
     volume = config(node).disks["scsi0"].volume
@@ -454,7 +454,7 @@ async def test_a_guest_that_keeps_cpus_and_memory_has_them_until_its_next_start(
     assert dict(config(node).pending.changes) == {"memory": "1024", "vcpus": "1"}
 
 
-async def test_what_is_no_amount_of_modules_waits(node: Node) -> None:
+async def test_memory_that_does_not_fit_the_modules_stays_pending(node: Node) -> None:
     await node.store.write("nodes/n1/qemu-server/100.conf", PLUGGABLE)
     await node.manager.start(100)
     with pytest.raises(ParameterError, match=r"1300 MiB is not possible with .* set 1536 MiB"):

@@ -259,9 +259,7 @@ async def test_a_guest_with_snapshots_is_no_template(prepared: dict[bool, World]
         world.node.templates.check(100)
 
 
-async def test_a_base_is_nobodys_to_write_to_whoever_names_it(
-    prepared: dict[bool, World], tmp_path: Path
-) -> None:
+async def test_a_base_image_is_never_writable(prepared: dict[bool, World], tmp_path: Path) -> None:
     world = await copy_of(prepared[True], tmp_path / "world")
     starter = world.node.manager.starter
     with pytest.raises(GuestError, match="VM 100 is a template; clone it"):

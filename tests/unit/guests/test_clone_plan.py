@@ -58,13 +58,13 @@ def test_a_clone_has_the_settings_and_an_identity_of_its_own() -> None:
     assert UUID not in clone.text("vmgenid")
 
 
-def test_two_clones_are_no_twins() -> None:
+def test_two_clones_have_different_identities() -> None:
     one, two = (plan.clone_of(config(), CloneOptions(100, newid), "") for newid in (101, 102))
     for key in ("net0", "smbios1", "vmgenid"):
         assert one.text(key) != two.text(key)
 
 
-def test_what_a_guest_does_not_have_it_does_not_get() -> None:
+def test_a_clone_gets_no_setting_that_the_original_lacks() -> None:
     clone = plan.clone_of(config("memory: 64\nnet0: virtio,bridge=vmbr0\n"), CloneOptions(100, 101), "")
     assert set(clone.settings) == {"lock", "memory", "name", "net0"}
     assert Nic.parse(clone.text("net0")).mac and clone.text("name") == "Copy-of-VM-100"
@@ -75,7 +75,7 @@ def test_a_name_and_notes_can_be_given() -> None:
     assert clone.text("name") == "shop" and clone.document.description == "other\n"
 
 
-def test_a_clone_of_a_snapshot_has_the_settings_of_then_and_no_memory() -> None:
+def test_a_clone_of_a_snapshot_has_the_snapshots_settings_and_no_memory() -> None:
     options = CloneOptions(100, 101, snapshot="one")
     clone = plan.clone_of(config(), options, "")
     assert clone.text("memory") == "256" and "vmstate" not in clone.settings
@@ -93,13 +93,13 @@ def test_cds_are_shared_and_a_path_can_t_be_copied() -> None:
     ("text", "full", "linked"),
     [("", None, False), ("", True, False), ("template: 1\n", None, True), ("template: 1\n", True, False)],
 )
-def test_templates_are_rested_on_and_guests_copied(text: str, full: bool | None, linked: bool) -> None:
+def test_templates_are_linked_and_guests_are_copied(text: str, full: bool | None, linked: bool) -> None:
     options = CloneOptions(100, 101, full=full)
     options.check(config(text + "memory: 64\n"))
     assert options.linked(config(text + "memory: 64\n")) is linked
 
 
-def test_what_contradicts_itself_is_refused() -> None:
+def test_contradictory_options_are_refused() -> None:
     template = config("template: 1\nmemory: 64\n")
     for options, told in (
         (CloneOptions(100, 101, storage="other"), "leave 'storage' out"),

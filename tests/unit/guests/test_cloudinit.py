@@ -47,7 +47,7 @@ def said(text: str) -> dict[str, str]:
     return generated(Cloud.of(GuestConfig.parse(100, text)))
 
 
-def test_nocloud_tells_user_network_and_who_it_is() -> None:
+def test_nocloud_has_user_network_and_meta_data() -> None:
     texts = said(TEXT)
     assert (
         texts["user"]
@@ -97,7 +97,7 @@ config:
     assert texts["meta"].startswith('instance-id: "')
 
 
-def test_the_same_settings_are_the_same_instance_and_others_are_another() -> None:
+def test_the_instance_id_changes_only_with_the_settings() -> None:
     assert said(TEXT) == said(TEXT)
     assert said(TEXT)["meta"] != said(TEXT.replace("192.0.2.7", "192.0.2.8"))["meta"]
     assert said(TEXT)["meta"] == said(TEXT + "memory: 1024\n")["meta"]
@@ -188,7 +188,7 @@ def test_a_drive_reads_as_it_was_written() -> None:
         assert contents(disc(label, texts)) == (label, texts)
 
 
-def test_what_is_too_much_for_a_drive_is_said() -> None:
+def test_data_that_is_too_large_for_the_drive_is_reported() -> None:
     with pytest.raises(ValueError, match="at most 4194304 fit"):
         disc("cidata", {"/user-data": "x" * (5 << 20)})
 
@@ -221,7 +221,7 @@ def on_disk(node: Node) -> dict[str, str]:
     return contents(path.read_bytes())[1]
 
 
-async def test_a_drive_is_made_and_says_at_each_start_what_the_configuration_does(node: Node) -> None:
+async def test_the_drive_is_created_and_matches_the_configuration_at_each_start(node: Node) -> None:
     await change(node, {"ide2": "local:cloudinit", "ciuser": "admin"})
     assert config(node).settings["ide2"] == "local:100/vm-100-cloudinit.raw,media=cdrom,size=4M"
     await node.manager.start(100)
@@ -236,7 +236,7 @@ async def test_a_drive_is_made_and_says_at_each_start_what_the_configuration_doe
     assert 'user: "other"\n' in on_disk(node)["/user-data"]
 
 
-async def test_a_drive_is_made_anew_while_the_guest_runs(node: Node) -> None:
+async def test_the_drive_is_regenerated_while_the_guest_runs(node: Node) -> None:
     await change(node, {"ide2": "local:cloudinit"})
     await node.manager.start(100)
     await change(node, {"cipassword": "$6$salt$hash"})
@@ -280,7 +280,7 @@ async def test_a_lost_drive_is_made_again_at_the_start(node: Node) -> None:
     assert "/meta-data" in on_disk(node)
 
 
-async def test_snippets_take_the_place_of_what_is_generated(node: Node) -> None:
+async def test_snippets_replace_the_generated_data(node: Node) -> None:
     folder = node.storages.get("local").root / "snippets"
     folder.mkdir(parents=True)
     (folder / "u.yml").write_text("#cloud-config\nown: true\n")
@@ -315,7 +315,7 @@ JUNK = {
 @pytest.mark.parametrize(
     "name", ["100/vm-100-cloudinit.raw", "100/vm-100-cloudinit.qcow2", "101/vm-101-cloudinit.qcow2"]
 )
-async def test_a_drive_is_made_under_its_own_name_and_format_whatever_lies_there(
+async def test_the_drive_gets_its_own_name_and_format_whatever_file_exists(
     node: Node, name: str, lies_there: str
 ) -> None:
     """Configurations from Proxmox VE name a qcow2 image, and a copied one names another guest's image."""

@@ -113,7 +113,7 @@ async def daemons(tmp_path: Path) -> AsyncIterator[Daemons]:
     await world.close()
 
 
-async def test_every_guest_is_a_task_of_its_own_node_in_the_name_of_who_asked(daemons: Daemons) -> None:
+async def test_each_guest_gets_a_task_on_its_node_as_the_calling_user(daemons: Daemons) -> None:
     status, tasks = await daemons.bulk("start", {"vms": "100,101"})
     assert status == "OK"
     assert tasks == ["n1 bulkstart  root@pam", "n1 qmstart 100 root@pam", "n2 qmstart 101 root@pam"]
@@ -160,7 +160,7 @@ async def test_who_may_only_power_one_must_name_it(daemons: Daemons) -> None:
         ("shutdown", {"timeout": "-1"}, "timeout"),
     ],
 )
-async def test_what_is_wrong_is_named(
+async def test_wrong_parameters_are_named(
     daemons: Daemons, action: str, given: dict[str, str], wrong: str
 ) -> None:
     with pytest.raises(ParameterError) as caught:

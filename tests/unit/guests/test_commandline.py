@@ -127,7 +127,7 @@ balloon: 0
 
 
 @pytest.mark.parametrize("name", CONFIGS)
-def test_golden(name: str) -> None:
+def test_the_command_line_matches_the_golden_file(name: str) -> None:
     """``KVORUM_GOLDEN=1 pytest`` regenerates the files."""
     text = "\n".join(build(CONFIGS[name])) + "\n"
     path = GOLDEN / f"{name}.txt"
@@ -151,7 +151,7 @@ def test_the_sandbox_is_always_on() -> None:
 
 
 @pytest.mark.parametrize("text", ["hostpci0: 01:00\n", "vga: virtio-gl\n", "template: 1\n"])
-def test_what_can_not_be_made_is_refused(text: str) -> None:
+def test_unsupported_hardware_is_refused(text: str) -> None:
     with pytest.raises(GuestConfigError, match=r"not supported|template"):
         build(text)
 
@@ -172,7 +172,7 @@ def test_what_can_not_be_made_is_refused(text: str) -> None:
         ("numa: 1\nnuma0: cpus=0-1,memory=512\n", "CPUs 0 to 0 must belong to exactly one"),
     ],
 )
-def test_what_does_not_go_together_is_one_sentence(text: str, why: str) -> None:
+def test_conflicting_settings_give_one_error_message(text: str, why: str) -> None:
     with pytest.raises(GuestConfigError, match=why):
         build(text)
 
@@ -192,7 +192,7 @@ def test_modules_of_memory_are_the_same_for_the_same_amount() -> None:
     assert dimms(GuestConfig.parse(100, "memory: 4096\n")) == ()
 
 
-def test_an_iothread_without_meaning_is_said_by_its_disks() -> None:
+def test_an_ineffective_iothread_is_reported_with_its_disks() -> None:
     text = "scsihw: virtio-scsi-pci\nscsi1: local:100/a.raw,iothread=1\nvirtio0: local:100/b.raw,iothread=1\n"
     config = GuestConfig.parse(100, text)
     assert threads(config) == ["iothread-virtio0"]

@@ -35,7 +35,7 @@ def test_a_drive_that_moves_to_another_bus_is_not_unused() -> None:
     assert kept_volumes(CONFIG.settings, frozenset({"scsi0"}), {"virtio0": "local:100/a.qcow2"}) == {}
 
 
-def test_cdrom_is_another_word_for_ide2() -> None:
+def test_cdrom_is_an_alias_for_ide2() -> None:
     assert generated(100, {"cdrom": "none"}) == {"ide2": "none,media=cdrom"}
     assert generated(100, {"cdrom": "local:iso/a.iso"}) == {"ide2": "local:iso/a.iso,media=cdrom"}
     with pytest.raises(ParameterError, match="leave one out"):

@@ -72,7 +72,7 @@ def shown(node: Node, client: Client, password: str = "12345678") -> asyncio.Tas
     return asyncio.create_task(display.show(client, node.manager, guest, password, demanded=True))
 
 
-async def test_two_look_at_one_display_and_the_guests_end_ends_both(node: Node) -> None:
+async def test_two_clients_share_a_display_and_both_close_with_the_guest(node: Node) -> None:
     await start(node)
     clients = Client(), Client()
     talks = [shown(node, client) for client in clients]
@@ -109,7 +109,7 @@ async def test_a_wrong_password_shows_nothing(node: Node) -> None:
         await talk
 
 
-async def test_a_killed_qemu_is_told(node: Node) -> None:
+async def test_a_killed_qemu_is_reported(node: Node) -> None:
     await start(node)
     client = Client()
     talk = shown(node, client)
@@ -118,7 +118,7 @@ async def test_a_killed_qemu_is_told(node: Node) -> None:
     assert await talk == "VM 100: QEMU crashed; see its last output in the journal of node 'n1'"
 
 
-async def test_a_guest_that_moves_away_says_where(node: Node) -> None:
+async def test_the_console_of_a_migrated_guest_names_the_new_node(node: Node) -> None:
     await start(node)
     client, guest = Client(), node.manager.need_running(100)
     talk = shown(node, client)
@@ -206,7 +206,7 @@ async def test_a_serial_port_is_shared_and_ends_with_its_guest(node: Node) -> No
     assert await second_talk == "VM 100 is off (stopped by request)"
 
 
-async def test_a_port_that_nobody_looks_at_is_free_for_other_tools(node: Node) -> None:
+async def test_a_port_without_clients_is_free_for_other_tools(node: Node) -> None:
     await speaking(node)
     client, talk = await looking(node, SerialPorts(node.manager))
     await client.close()
@@ -219,7 +219,7 @@ async def test_a_port_that_nobody_looks_at_is_free_for_other_tools(node: Node) -
     await writer.wait_closed()
 
 
-async def test_a_client_of_another_protocol_is_told(node: Node) -> None:
+async def test_a_client_of_another_protocol_gets_an_error(node: Node) -> None:
     await start(node, "memory: 32\nvga: none\nserial0: socket\n")
     ports, client = SerialPorts(node.manager), Client()
     await client.put(b"GET / HTTP/1.1")

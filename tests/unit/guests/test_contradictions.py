@@ -119,7 +119,7 @@ async def guest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
 
 
 @pytest.mark.parametrize("first", COMMANDS)
-async def test_whatever_holds_a_guest_all_others_are_refused_with_its_name(
+async def test_commands_on_a_busy_guest_are_refused_with_the_name_of_the_running_one(
     guest: Guest, monkeypatch: pytest.MonkeyPatch, first: str
 ) -> None:
     monkeypatch.setattr(holds, "BUSY_WAIT_S", 0.02)
@@ -155,7 +155,7 @@ ENDS = re.compile(
 
 
 @pytest.mark.parametrize(("first", "second"), PAIRS)
-async def test_the_second_waits_for_the_first_and_then_does_it_or_says_why_not(
+async def test_the_second_command_waits_and_then_runs_or_gives_a_reason(
     guest: Guest, monkeypatch: pytest.MonkeyPatch, first: str, second: str
 ) -> None:
     held = Held(guest.node, monkeypatch)

@@ -20,7 +20,7 @@ from kvorum.guests.qemu.crash import OUTPUT_CHARACTERS, sentence
         (-99, "no", "VM 100: QEMU (pid 7) crashed by signal 99; its last output: no"),
     ],
 )  # fmt: skip
-def test_the_line_says_how_it_ended(status: int | None, output: str, said: str) -> None:
+def test_the_crash_line_shows_how_qemu_ended(status: int | None, output: str, said: str) -> None:
     assert sentence(100, 7, status, output) == said
 
 

@@ -58,7 +58,7 @@ async def test_rights_and_membership_go_with_the_guest(tenants: Tenants, purge: 
     assert users(tenants) == LEFT
 
 
-async def test_who_is_given_rights_meanwhile_keeps_those_on_other_guests(
+async def test_rights_granted_meanwhile_on_other_guests_are_kept(
     tenants: Tenants, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     transact, added = tenants.store.transact, "acl:1:/vms/200:b@pve:PVEVMUser:\n"
@@ -89,7 +89,7 @@ async def test_a_guest_that_was_changed_meanwhile_is_not_removed(
     assert users(tenants) == USERS and tenants.settings(MINE) == {"cores": "2"}
 
 
-async def test_a_new_guest_says_who_has_rights_on_it_already(tenants: Tenants) -> None:
+async def test_creating_a_guest_reports_existing_rights_on_its_id(tenants: Tenants) -> None:
     await tenants.store.write("user.cfg", USERS.replace("/vms/100", "/vms/101").replace("100,200", "101,200"))
     given = {("/vms/101", "VM.Allocate")}
     work = await tenants.call("POST /nodes/{node}/qemu", given, vmid=101, memory="32")
@@ -101,7 +101,7 @@ async def test_a_new_guest_says_who_has_rights_on_it_already(tenants: Tenants) -
     assert read_users(tenants.store).pools["both"].vms == {101, 200}
 
 
-async def test_a_new_guest_is_in_the_pool_whose_right_lets_make_it(tenants: Tenants) -> None:
+async def test_a_new_guest_joins_the_pool_whose_right_allowed_its_creation(tenants: Tenants) -> None:
     given, make = {("/pool/both", "VM.Allocate")}, "POST /nodes/{node}/qemu"
     with pytest.raises(PermissionDenied, match=r"/vms/101, VM.Allocate"):
         await tenants.call(make, given, vmid=101, memory="32")

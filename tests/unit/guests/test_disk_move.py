@@ -148,7 +148,7 @@ async def test_a_running_guest_s_disk_goes_over_there_and_back(moves: Moves, bus
     await moves.assert_one(bus)
 
 
-async def test_a_guest_that_wants_it_gives_back_what_it_does_not_use(
+async def test_the_guest_is_trimmed_after_a_move_if_it_asks_for_that(
     moves: Moves, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await moves.setup()
@@ -215,7 +215,7 @@ async def test_a_guest_that_dies_in_the_middle_keeps_its_disk(moves: Moves) -> N
 
 
 @pytest.mark.parametrize("step", ["in step", "committed", "over"])
-async def test_a_daemon_that_dies_leaves_what_the_configuration_says(
+async def test_after_a_daemon_crash_the_configuration_decides_which_volume_stays(
     moves: Moves, step: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The next daemon switches to the copy if the move was committed, and discards the copy if not."""
@@ -251,7 +251,7 @@ async def test_a_daemon_that_dies_leaves_what_the_configuration_says(
     assert moves.holds()
 
 
-async def test_a_copy_that_could_not_be_taken_is_named_by_nobody(
+async def test_a_copy_that_qemu_cannot_switch_to_is_not_referenced(
     moves: Moves, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The move was committed, but QEMU does not switch. The configuration reverts to the volume in use."""
@@ -289,7 +289,7 @@ async def test_a_copy_that_could_not_be_taken_is_named_by_nobody(
     assert moves.images() == {"local/images/100/vm-100-disk-0.qcow2"}
 
 
-async def test_what_is_noted_wrong_before_anything_is_made(moves: Moves) -> None:
+async def test_wrong_options_are_refused_before_anything_is_created(moves: Moves) -> None:
     await moves.setup()
     before = moves.images()
     for options, said in (
@@ -312,7 +312,7 @@ def config(text: str) -> GuestConfig:
 WITH_SNAPSHOT = "scsi0: local:100/vm-100-disk-0.raw,size=1G\n\n[one]\nscsi0: local:100/vm-100-disk-0.raw\n"
 
 
-def test_what_a_snapshot_needs_is_not_deleted() -> None:
+def test_a_volume_that_a_snapshot_needs_is_not_deleted() -> None:
     given = config(WITH_SNAPSHOT)
     volume = VolumeId.parse("local:100/vm-100-disk-0.raw")
     assert snapshots_with(given, volume) == ["one"]
@@ -328,7 +328,7 @@ def test_what_a_snapshot_needs_is_not_deleted() -> None:
         ("ide2: /dev/sdb\n", "or a path"),
     ],
 )
-def test_what_can_not_be_moved_is_said(text: str, said: str) -> None:
+def test_a_disk_that_cannot_be_moved_is_reported(text: str, said: str) -> None:
     with pytest.raises(GuestError, match=said):
         check(config(text), DiskMoveOptions(100, "ide2", "shared"), "raw", "raw")
 

@@ -215,7 +215,7 @@ async def world(root: Path) -> AsyncIterator[World]:
 
 @pytest.mark.parametrize("fate", ["refused", "late", "gone"])
 @pytest.mark.parametrize("operation", list(OPERATIONS))
-async def test_whatever_becomes_of_a_command_the_guest_is_what_its_configuration_says(
+async def test_the_guest_matches_its_configuration_whatever_happens_to_a_command(
     tmp_path: Path, operation: str, fate: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("kvorum.guests.qemu.late_removals.RETRY_S", 0.05)

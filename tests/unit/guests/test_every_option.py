@@ -245,7 +245,7 @@ def test_a_right_value_reaches_the_command_line(text: str, made: str) -> None:
 
 
 @pytest.mark.parametrize(("text", "gone"), LEFT_OUT)
-def test_a_value_that_takes_something_away(text: str, gone: str) -> None:
+def test_some_values_remove_arguments(text: str, gone: str) -> None:
     assert gone not in " ".join(build(text + "\n"))
 
 
@@ -259,7 +259,7 @@ def test_a_value_that_takes_something_away(text: str, gone: str) -> None:
         ("virtiofs0: dirid=a", "virtiofs0: not supported by this version; remove it"),
     ],
 )
-def test_what_can_not_be_made_is_refused_at_the_start(text: str, why: str) -> None:
+def test_unsupported_hardware_is_refused_at_the_start(text: str, why: str) -> None:
     with pytest.raises(GuestConfigError, match=re.escape(why)):
         build(text + "\n")
 
@@ -280,7 +280,7 @@ def test_a_wrong_value_is_one_sentence(key: str, value: str) -> None:
     assert len(told.splitlines()) == 1
 
 
-def test_printed_back_unchanged() -> None:
+def test_every_option_is_printed_back_unchanged() -> None:
     for rows in ON_THE_COMMAND_LINE.values():
         for text, _ in rows:
             lines = "".join(f"{line}\n" for line in sorted(text.splitlines()))
@@ -289,7 +289,7 @@ def test_printed_back_unchanged() -> None:
 
 @pytest.mark.slow
 @pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no qemu-system-x86_64 here")
-async def test_a_real_qemu_takes_what_the_options_make(tmp_path: Path) -> None:
+async def test_a_real_qemu_accepts_the_generated_arguments(tmp_path: Path) -> None:
     world = guests_world.World(tmp_path, await guests_world.qemu_facts())
     await world.setup()
     try:

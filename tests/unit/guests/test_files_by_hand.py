@@ -136,7 +136,7 @@ def test_one_odd_line_disables_only_itself(line: bytes) -> None:
 
 
 @pytest.mark.parametrize(("line", "named"), OBSTACLES.values(), ids=OBSTACLES)
-def test_a_guest_does_not_start_without_what_it_needs(line: bytes, named: str) -> None:
+def test_a_guest_does_not_start_if_a_required_line_is_invalid(line: bytes, named: str) -> None:
     config = read(with_line(line))
     with pytest.raises(GuestConfigError, match=f"VM 450 can't start: {PATH} line 5: .*{named}"):
         config.check_complete()
@@ -148,7 +148,7 @@ def test_a_guest_does_not_start_without_what_it_needs(line: bytes, named: str) -
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
-def test_every_usual_way_to_save_a_file_says_the_same(encoding: str, end: str) -> None:
+def test_all_usual_file_encodings_give_the_same_configuration(encoding: str, end: str) -> None:
     text = PLAIN.replace("Buero", "Büro")
     plain, data = read(text.encode()), text.replace("\n", end).encode(encoding)
     config = read(data)
@@ -233,7 +233,7 @@ def test_guards_that_can_not_be_read_stay_closed() -> None:
     assert (config.lock, config.flag("protection"), config.template) == ("forever", True, True)
 
 
-def test_volumes_stay_known_whatever_the_options_of_their_drives_say(tmp_path: Path) -> None:
+def test_volumes_stay_known_despite_invalid_drive_options(tmp_path: Path) -> None:
     config = read(b"scsi0: local:450/vm-450-disk-0.raw,size=much,ssd,ro=perhaps\n")
     disk = config.disks["scsi0"]
     assert (disk.file, disk.size_bytes, disk.flag("ro")) == ("local:450/vm-450-disk-0.raw", None, False)

@@ -189,7 +189,7 @@ async def test_somebody_elses_volume_stays_whatever_is_done_with_the_guest(
         ("snapshot", r"scsi1 of snapshot 'one' is .* delete the snapshot \(qm delsnapshot 100 one\) first"),
     ],
 )
-async def test_a_migration_is_refused_with_the_volume_its_owner_and_the_way_out(
+async def test_a_migration_is_refused_with_the_volume_its_owner_and_the_remedy(
     guest: Guest, place: str, said: str, running: bool
 ) -> None:
     await guest.setup(place)
@@ -233,9 +233,7 @@ async def test_a_foreign_volume_on_a_shared_storage_does_not_hinder_a_migration(
         ("local:import/vm-100-disk-0.raw", None, False),
     ],
 )
-def test_a_volume_belongs_to_whom_its_name_gives(
-    volume: str, belongs_to: int | None, goes_with_100: bool
-) -> None:
+def test_a_volumes_name_decides_its_owner(volume: str, belongs_to: int | None, goes_with_100: bool) -> None:
     disk = Disk(volume, {})
     assert disk.volume is not None and owner(disk.volume) == belongs_to
     assert is_foreign(100, disk) == (belongs_to != 100)

@@ -30,7 +30,7 @@ KEPT = {"vmstate": "local:100/vm-100-state-suspend-2026-11-28.raw", "runningmach
         ("backup", None, False, Left.NOTHING),
     ],
 )
-def test_what_is_left_follows_from_the_lock_and_qemu(
+def test_the_recovery_step_follows_from_the_lock_and_qemu(
     lock: str | None, status: str | None, standing: bool, wanted: Left
 ) -> None:
     assert state.left(lock, status, standing) is wanted
@@ -50,7 +50,7 @@ def test_a_guest_that_was_suspended_and_woken_has_the_configuration_it_had() -> 
     assert state.unlocked(state.begun(before)).document.render() == before.document.render()
 
 
-def test_a_lock_without_memory_is_told_with_the_way_out() -> None:
+def test_a_lock_without_memory_is_reported_with_the_remedy() -> None:
     config = GuestConfig.parse(100, "lock: suspended\n")
     with pytest.raises(GuestError, match=r"'vmstate' is missing.*qm unlock 100"):
         state.need_memory(config)

@@ -160,7 +160,9 @@ class Moment:
 
 @pytest.mark.parametrize("dies", ["power", "daemon"])
 @pytest.mark.parametrize("step", ["suspend", "wake"])
-async def test_whenever_power_or_daemon_goes_the_guest_is_whole(tmp_path: Path, step: str, dies: str) -> None:
+async def test_the_guest_is_consistent_after_a_power_cut_or_crash_at_any_step(
+    tmp_path: Path, step: str, dies: str
+) -> None:
     world = await (running if step == "suspend" else asleep)(tmp_path / "world")
     moments: list[Moment] = []
 
@@ -241,7 +243,7 @@ def _copy(qemu: Qemu | None) -> Qemu | None:
     ids=lambda e: type(e).__name__,
 )  # fmt: skip
 @pytest.mark.parametrize("step", ["suspend", "wake"])
-async def test_whatever_fails_once_the_guest_is_whole(
+async def test_the_guest_is_consistent_after_any_single_failure(
     tmp_path: Path, step: str, error: BaseException
 ) -> None:
     failing, ended = 0, False
@@ -271,7 +273,7 @@ async def test_whatever_fails_once_the_guest_is_whole(
     assert failing >= 20
 
 
-async def test_without_quorum_at_the_deciding_write_it_stands_still_until_that_is_known(
+async def test_without_quorum_at_the_commit_the_guest_stays_paused_until_the_outcome_is_known(
     tmp_path: Path,
 ) -> None:
     world = await running(tmp_path)
@@ -315,7 +317,7 @@ async def test_memory_that_cant_be_loaded_stays_and_the_guest_stays_off(
     world.assert_sound()
 
 
-async def test_memory_that_is_gone_is_said_with_the_way_out(tmp_path: Path) -> None:
+async def test_missing_memory_is_reported_with_the_remedy(tmp_path: Path) -> None:
     world = await asleep(tmp_path)
     for path in world.images.iterdir():
         path.unlink()
@@ -326,7 +328,7 @@ async def test_memory_that_is_gone_is_said_with_the_way_out(tmp_path: Path) -> N
     assert world.text == TEXT
 
 
-async def test_what_lies_on_disk_is_locked_and_forgotten_by_unlock(tmp_path: Path) -> None:
+async def test_a_hibernated_guest_is_locked_and_unlock_discards_its_memory(tmp_path: Path) -> None:
     world = await asleep(tmp_path)
     with pytest.raises(GuestLocked, match=r"VM is locked \(suspended\)"):
         await world.node.snapshots.take(100, "one", who="root@pam", log=world.log)
@@ -337,7 +339,7 @@ async def test_what_lies_on_disk_is_locked_and_forgotten_by_unlock(tmp_path: Pat
     assert world.text == TEXT
 
 
-async def test_a_guest_let_run_in_spite_of_it_is_the_truth(tmp_path: Path) -> None:
+async def test_a_guest_that_was_resumed_anyway_counts_as_running(tmp_path: Path) -> None:
     world = await asleep(tmp_path)
     world.manager.adopt(Qemu(world.config))  # type: ignore[arg-type]
     await world.next_daemon()
@@ -345,7 +347,7 @@ async def test_a_guest_let_run_in_spite_of_it_is_the_truth(tmp_path: Path) -> No
     assert world.text == TEXT and world.qemu is not None
 
 
-async def test_a_storage_that_does_not_exist_is_said_before_anything_happens(tmp_path: Path) -> None:
+async def test_an_unknown_storage_is_reported_before_anything_happens(tmp_path: Path) -> None:
     world = await running(tmp_path)
     with pytest.raises(StorageError, match="elsewhere"):
         await world.node.hibernator.suspend(100, storage="elsewhere", who="root@pam", log=world.log)

@@ -124,7 +124,7 @@ async def test_guests_with_onboot_come_up_in_their_order_and_the_rest_stays_off(
     assert not world.mark.exists()
 
 
-async def test_without_quorum_nothing_starts_until_there_is_and_what_went_elsewhere_stays_there(
+async def test_guests_wait_for_quorum_and_those_that_moved_are_not_started(
     world: World,
 ) -> None:
     await world.guest(100, "onboot: 1\n")
@@ -143,14 +143,14 @@ async def test_without_quorum_nothing_starts_until_there_is_and_what_went_elsewh
     assert world.begun == [100]
 
 
-async def test_what_was_under_way_when_the_power_went_keeps_no_guest_off(world: World) -> None:
+async def test_operations_interrupted_by_a_power_cut_keep_no_guest_off(world: World) -> None:
     section = "[one]\nmemory: 64\nsnaptime: 1\nsnapstate: prepare\n"
     await world.guest(100, f"lock: snapshot\nonboot: 1\n{section}")
     said = await world.up()
     assert world.begun == [100] and said.warnings == []
 
 
-async def test_quorum_that_does_not_come_is_said_with_what_to_do(
+async def test_missing_quorum_is_reported_with_the_remedy(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(host_boot, "QUORUM_DEADLINE_S", 0.01)
@@ -163,7 +163,7 @@ async def test_quorum_that_does_not_come_is_said_with_what_to_do(
     assert world.begun == [] and not world.mark.exists()
 
 
-async def test_the_next_daemon_goes_on_with_what_one_that_ended_had_begun(world: World) -> None:
+async def test_the_next_daemon_continues_an_interrupted_startup(world: World) -> None:
     await world.guest(100, "onboot: 1\n")
     world.quorum(False)
     upid = world.host.come_up()
@@ -180,7 +180,7 @@ async def test_the_next_daemon_goes_on_with_what_one_that_ended_had_begun(world:
     assert len(world.tasks.logs) == 2, "what has ended is not begun again"
 
 
-async def test_a_coming_up_that_somebody_stops_is_not_gone_on_with(world: World) -> None:
+async def test_a_startup_that_the_user_stops_is_not_continued(world: World) -> None:
     world.quorum(False)
     upid = world.host.come_up()
     await asyncio.sleep(0)
@@ -190,7 +190,7 @@ async def test_a_coming_up_that_somebody_stops_is_not_gone_on_with(world: World)
     assert len(world.tasks.logs) == 1
 
 
-async def test_going_down_presses_each_button_in_reverse_order_without_quorum_and_whatever_the_lock(
+async def test_shutdown_stops_guests_in_reverse_order_despite_locks_and_lost_quorum(
     world: World,
 ) -> None:
     for vmid, text in {
@@ -213,7 +213,7 @@ async def test_going_down_presses_each_button_in_reverse_order_without_quorum_an
     assert said.warnings == [] and stubborn.end_reason == "stopped by request"
 
 
-async def test_going_down_ends_a_coming_up(world: World) -> None:
+async def test_shutdown_cancels_a_running_startup(world: World) -> None:
     await world.guest(100, "onboot: 1\n")
     world.quorum(False)
     upid = world.host.come_up()
@@ -225,7 +225,9 @@ async def test_going_down_ends_a_coming_up(world: World) -> None:
     assert world.begun == []
 
 
-async def test_going_down_waits_for_what_holds_a_guest(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_shutdown_waits_for_a_running_operation_on_a_guest(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("kvorum.guests.lifecycle.holds.BUSY_WAIT_S", 0.01)
     await world.guest(100, "onboot: 1\n")
     await world.up()

@@ -85,7 +85,7 @@ async def test_limits_change_and_go_while_the_guest_runs() -> None:
     ]
 
 
-def test_a_limit_that_the_hosts_groups_do_not_carry_is_said(
+def test_a_limit_that_the_hosts_cgroups_do_not_support_is_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "cgroup.controllers").write_text("memory pids\n")
@@ -102,13 +102,13 @@ def test_a_limit_that_the_hosts_groups_do_not_carry_is_said(
     assert system.unlimited(limited) == ""
 
 
-def test_version_1_groups_are_told_by_their_folders(tmp_path: Path) -> None:
+def test_version_1_cgroups_are_detected_by_their_folders(tmp_path: Path) -> None:
     (tmp_path / "cpu").mkdir()
     assert launchers._controllers(tmp_path) == {"cpu"}
     assert launchers._controllers(tmp_path / "nowhere") == frozenset()
 
 
-def test_what_a_qemu_says_too_much_of_is_shortened_while_it_writes(tmp_path: Path) -> None:
+def test_excessive_qemu_output_is_truncated_while_it_is_written(tmp_path: Path) -> None:
     files = RunFiles(tmp_path)
     log = files.path(100, "log")
     with log.open("ab") as output:

@@ -53,12 +53,12 @@ def test_a_change_takes_effect_when_qemu_can_take_it(
 @pytest.mark.parametrize(
     ("hotplug", "expected"), [("0", ApplyMode.LATER), ("disk", ApplyMode.LATER), ("network", ApplyMode.PLUG)]
 )
-def test_the_guest_says_what_may_be_plugged(hotplug: str, expected: ApplyMode) -> None:
+def test_the_hotplug_setting_decides_which_devices_can_be_plugged(hotplug: str, expected: ApplyMode) -> None:
     config = GuestConfig.parse(100, f"{CONFIG}hotplug: {hotplug}\n")
     assert way(config, "net1", "virtio=BC:24:11:00:00:02,bridge=vmbr0") is expected
 
 
-def test_usb_waits_where_the_guest_says_so() -> None:
+def test_usb_stays_pending_if_its_hotplug_is_disabled() -> None:
     config = GuestConfig.parse(100, f"{CONFIG}hotplug: disk,network\n")
     assert way(config, "usb0", None) is way(config, "usb1", "host=1-3") is ApplyMode.LATER
 
@@ -72,7 +72,7 @@ def test_a_controller_that_guests_can_not_take_later_waits() -> None:
     assert way(old, "scsi0", "local:100/vm-100-disk-0.qcow2,size=1G") is ApplyMode.LATER
 
 
-def test_limits_are_told_in_bytes_and_operations() -> None:
+def test_limits_are_passed_in_bytes_and_operations() -> None:
     disk = Disk.parse("local:a,mbps=1.5,mbps_max=2,iops_rd=100,iops_rd_max=200,iops_rd_max_length=5,bps_wr=0")
     assert limits(disk) == {
         "bps": 1572864, "bps_max": 2097152, "bps_rd": 0, "bps_wr": 0,

@@ -65,14 +65,14 @@ async def test_a_copy_recorded_by_version_0_1_0_goes_when_the_guest_stayed(world
     assert disks(world) == {"vm-100-disk-0.qcow2"}
 
 
-async def test_it_is_the_guests_when_the_guest_has_come(world: World) -> None:
+async def test_the_copy_is_kept_if_the_guest_has_arrived(world: World) -> None:
     await world.shared.write(HERE, CONFIG.replace("disk-0", "disk-1"))
     await world.nodes["n2"].incoming.recover([])
     await until_no_record(world)
     assert disks(world) == {"vm-100-disk-0.qcow2", "vm-100-disk-1.qcow2"}
 
 
-async def test_what_fails_is_tried_again_and_told_once(
+async def test_a_failure_is_retried_and_reported_once(
     world: World, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(target, "RETRY_S", 0.01)
@@ -91,7 +91,7 @@ async def test_what_fails_is_tried_again_and_told_once(
 
 
 @pytest.mark.parametrize("text", ["{", VERSION_0_1_0.replace("local:100/vm-100-disk-1.qcow2", "nonsense")])
-async def test_a_record_that_can_not_be_understood_is_told_and_kept(
+async def test_an_unreadable_record_is_reported_and_kept(
     world: World, text: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     file = world.nodes["n2"].paths.state / "incoming/100.json"

@@ -52,7 +52,7 @@ async def test_a_commit_that_did_not_happen_leaves_the_guest_running_at_the_sour
     assert_still_at_source(world)
 
 
-async def test_a_commit_of_unknown_fate_is_settled_before_anybody_runs(world: World) -> None:
+async def test_a_commit_with_unknown_outcome_is_resolved_before_either_side_runs(world: World) -> None:
     await begin(world)
     migration = world.migration()
     commit = migration._commit
@@ -165,7 +165,7 @@ async def test_a_target_whose_qemu_dies_after_the_commit_does_not_wait_for_it_fo
             await asyncio.sleep(0.02)
 
 
-async def test_the_target_takes_back_when_the_sources_lock_goes_without_a_word(world: World) -> None:
+async def test_the_target_cleans_up_when_the_sources_lock_disappears(world: World) -> None:
     """The source's daemon dies before any memory moves; the next one only unlocks the guest."""
     await begin(world, "local")
     migration, reached, over = world.migration(with_local_disks=True), asyncio.Event(), asyncio.Event()

@@ -30,7 +30,7 @@ def test_the_disk_is_known_by_its_node_or_its_device(data: dict[str, Any]) -> No
     assert io_errors.told(CONFIG, event) == FULL
 
 
-def test_another_failure_is_told_with_its_reason() -> None:
+def test_another_failure_is_reported_with_its_reason() -> None:
     event = {
         "node-name": "drive-scsi0",
         "operation": "read",
@@ -42,7 +42,7 @@ def test_another_failure_is_told_with_its_reason() -> None:
     )
 
 
-def test_a_guest_that_stood_still_before_the_daemon_began_is_asked_by_its_devices() -> None:
+def test_a_guest_paused_before_the_daemon_started_is_diagnosed_from_its_devices() -> None:
     devices = [
         {"qdev": "scsi0", "io-status": "ok", "inserted": {"node-name": "drive-scsi0"}},
         {"qdev": "scsi1", "io-status": "nospace", "inserted": {"node-name": "drive-scsi1"}},

@@ -101,7 +101,7 @@ async def guest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
         ("scsi1", "gone"),  # with its controller; only that needs the guest's consent
     ],
 )
-async def test_what_waits_takes_effect_when_the_guest_lets_go_late(
+async def test_a_pending_change_applies_when_the_guest_releases_the_device_late(
     guest: Guest, key: str, wanted: str, when: str
 ) -> None:
     former = guest.config.settings[key]

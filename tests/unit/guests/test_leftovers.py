@@ -65,7 +65,7 @@ async def world(tmp_path: Path) -> World:
     return world
 
 
-async def test_where_nothing_was_left_nothing_is_listed_though_two_storages_have_one_place(
+async def test_a_clean_node_lists_nothing_even_if_two_storages_share_a_directory(
     world: World,
 ) -> None:
     assert await world.leftovers.found() == []
@@ -74,7 +74,7 @@ async def test_where_nothing_was_left_nothing_is_listed_though_two_storages_have
     assert file is not None and "unused" not in file.text, "its disk under the other name is not another one"
 
 
-async def test_what_is_noted_is_listed_and_goes_at_a_word(
+async def test_recorded_leftovers_are_listed_and_removed_on_request(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await world.volume(100, 1)
@@ -98,7 +98,7 @@ async def test_what_is_noted_is_listed_and_goes_at_a_word(
     assert await world.kinds() == [] and world.images == {"vm-100-disk-0.raw"}
 
 
-async def test_what_is_under_way_is_not_left(world: World) -> None:
+async def test_a_running_operation_is_not_a_leftover(world: World) -> None:
     async with (
         world.node.manager.exclusive(100, "clone"),
         world.node.unfinished.operation(100, "clone") as under_way,
@@ -120,7 +120,7 @@ async def test_volumes_of_guests_that_dont_exist_go_only_when_that_is_asked(worl
     assert await world.kinds() == [("unnamed", unnamed)]
 
 
-async def test_a_guest_that_lies_suspended_on_disk_is_no_leftover(world: World) -> None:
+async def test_a_hibernated_guest_is_not_a_leftover(world: World) -> None:
     """Removing its lock would discard its saved memory."""
     memory = await world.node.storages.get("local").allocate(100, 1 << 20, "raw", "vm-100-state-suspend.raw")
     kept = f"lock: suspended\nvmstate: {memory}\nrunningmachine: pc-i440fx-10.0\nrunningcpu: qemu64\n"
@@ -130,7 +130,7 @@ async def test_a_guest_that_lies_suspended_on_disk_is_no_leftover(world: World) 
     assert "vm-100-state-suspend.raw" in world.images
 
 
-async def test_a_suspension_that_was_not_finished_is_given_up_at_a_word(world: World) -> None:
+async def test_an_unfinished_hibernation_is_given_up_on_request(world: World) -> None:
     await world.store.write(CONF, "lock: suspending\nscsi0: same:100/vm-100-disk-0.raw,size=1M\n")
     await world.leftovers.clean(world.log)
     file = world.store.read(CONF)
@@ -138,7 +138,7 @@ async def test_a_suspension_that_was_not_finished_is_given_up_at_a_word(world: W
     assert any("was not suspended to disk" in line for line in world.log.lines)
 
 
-async def test_a_lock_that_nothing_holds_is_told_with_the_way_to_lift_it(world: World) -> None:
+async def test_a_stale_lock_is_reported_with_the_way_to_remove_it(world: World) -> None:
     await world.store.write(CONF, "lock: backup\nscsi0: same:100/vm-100-disk-0.raw,size=1M\n")
     (left,) = await world.leftovers.found()
     assert left.why == "VM 100 is locked (backup), but no operation is running; run 'qm unlock 100'"

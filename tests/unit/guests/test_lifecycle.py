@@ -59,7 +59,7 @@ async def configure(node: Node, text: str) -> None:
     ],
     ids=["small", "single", "every-bus", "q35", "peripherals", "modules"],
 )
-async def test_qemu_makes_what_the_configuration_says(node: Node, text: str) -> None:
+async def test_qemu_has_the_configured_hardware(node: Node, text: str) -> None:
     while "DISK" in text:
         volume = await node.storages.get("local").allocate(100, 1 << 20, "qcow2")
         text = text.replace("DISK", str(volume), 1)
@@ -73,7 +73,7 @@ async def test_qemu_makes_what_the_configuration_says(node: Node, text: str) -> 
     assert [p.name for p in node.paths.guests_run.iterdir()] == ["100.log"]
 
 
-async def test_a_later_daemon_takes_a_guest_up_again(node: Node) -> None:
+async def test_a_later_daemon_reattaches_to_a_guest(node: Node) -> None:
     await configure(node, SMALL)
     await node.manager.start(100)
     pid = node.manager.record(100).pid
@@ -128,7 +128,7 @@ async def test_two_starts_at_once_make_one_guest(node: Node) -> None:
     assert sorted(str(r) for r in results) == ["None", "VM 100 already running"]
 
 
-async def test_what_stands_against_a_start_is_said(node: Node) -> None:
+async def test_obstacles_to_a_start_are_reported(node: Node) -> None:
     with pytest.raises(GuestError, match=r"'nodes/n1/qemu-server/100.conf' does not exist"):
         await node.manager.start(100)
     await configure(node, SMALL + "lock: backup\n")
@@ -196,7 +196,7 @@ async def test_a_hookscript_that_fails_before_the_start_stops_it_and_later_chang
     assert any("phase post-start: the script failed" in line for line in said)
 
 
-async def test_a_hookscript_that_is_none_is_said(node: Node) -> None:
+async def test_an_invalid_hookscript_is_reported(node: Node) -> None:
     for volume, why in (
         ("local:snippets/none.sh", "can't be run: No such file"),
         ("local:iso/x.iso", "is not a snippet"),
@@ -214,7 +214,7 @@ async def test_a_guest_that_begins_frozen_waits_for_its_resume(node: Node) -> No
     assert await node.manager.need_running(100).refresh() == "running"
 
 
-async def test_all_threads_of_a_guest_run_where_its_affinity_says(node: Node) -> None:
+async def test_all_threads_of_a_guest_follow_its_affinity(node: Node) -> None:
     await configure(node, SMALL + "affinity: 0\n")
     await node.manager.start(100)
     pid = node.manager.need_running(100).record.pid
@@ -227,7 +227,7 @@ async def test_all_threads_of_a_guest_run_where_its_affinity_says(node: Node) ->
     assert node.manager.running(100) is None
 
 
-async def test_limits_that_can_not_be_kept_are_said(node: Node) -> None:
+async def test_limits_that_cannot_be_applied_are_reported(node: Node) -> None:
     await configure(node, SMALL + "cpulimit: 0.5\ncpuunits: 50\n")
     said: list[str] = []
     await node.manager.start(100, say=said.append)
@@ -254,7 +254,7 @@ async def test_a_guest_that_ignores_the_power_button_is_stopped_only_by_force(no
     assert node.manager.record(100).status == "stopped"
 
 
-async def test_all_nodes_are_told(node: Node) -> None:
+async def test_a_guests_state_is_published_to_all_nodes(node: Node) -> None:
     await configure(node, SMALL + "name: told\n")
     task = asyncio.create_task(node.manager.publish_forever())
     await asyncio.sleep(0)

@@ -76,7 +76,7 @@ async def test_a_file_written_by_hand_arrives_with_all_its_bytes(world: World, r
 
 
 @pytest.mark.parametrize("secure", [True, False])
-async def test_the_memory_goes_under_tls_unless_told_otherwise(world: World, secure: bool) -> None:
+async def test_memory_is_sent_over_tls_unless_that_is_disabled(world: World, secure: bool) -> None:
     await begin(world)
     await world.migration(secure=secure).run()
     await assert_at_target(world)
@@ -208,7 +208,7 @@ async def test_a_template_on_a_shared_storage_moves_and_its_clones_rest_on_it(wo
     await node.manager.start(101)
 
 
-async def test_a_missing_storage_is_said_and_nothing_is_left_at_the_target(world: World) -> None:
+async def test_a_missing_storage_is_reported_and_nothing_is_left_at_the_target(world: World) -> None:
     await begin(world)
     text = world.shared.read("storage.cfg").text
     await world.shared.write("storage.cfg", text.replace("shared 1", "shared 1\n\tnodes n1"))

@@ -26,7 +26,7 @@ async def node(tmp_path: Path) -> Node:
     return node
 
 
-async def test_the_daemon_answers_while_it_looks_at_what_was_left(node: Node) -> None:
+async def test_the_daemon_answers_while_it_scans_for_leftovers(node: Node) -> None:
     turns = 0
 
     async def others() -> None:

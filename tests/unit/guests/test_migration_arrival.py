@@ -36,7 +36,7 @@ async def test_only_one_change_that_moves_and_unlocks_is_a_commit(
     assert await asyncio.wait_for(waiting, 10) is ending
 
 
-async def test_a_daemon_that_starts_later_does_not_know_who_has_moved_it() -> None:
+async def test_a_daemon_that_starts_later_does_not_know_who_moved_the_guest() -> None:
     members = tuple(Member(name=f"n{i}", nodeid=i, address="127.0.0.1", online=True) for i in (1, 2))
     store = MemoryStore("n2", Membership(cluster="c", members=members, quorate=True, version=1))
     await store.write(HERE, FREE)

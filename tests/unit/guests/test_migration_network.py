@@ -26,7 +26,7 @@ def test_the_one_address_in_the_network_is_taken(cidr: str, address: str) -> Non
     assert network.problem(cidr, HERE, "n2") == ""
 
 
-def test_none_and_several_are_told_apart() -> None:
+def test_no_address_and_several_addresses_give_different_errors() -> None:
     facts = TargetFacts(
         node="n2", version="", accelerator="", reason="", machine_types=(), storages={}, free_bytes={},
         bridges=(), owner="n1", addresses=HERE,
@@ -67,14 +67,14 @@ async def context(option: str) -> Any:
         ("", {"type": "insecure", "network": "192.0.2.0/24"}, (False, "192.0.2.0/24")),
     ],
 )
-async def test_the_caller_s_word_goes_before_the_cluster_s_option(
+async def test_the_callers_network_overrides_the_cluster_option(
     option: str, asked: dict[str, str], expected: tuple[bool, str]
 ) -> None:
     found = transport(await context(option), **asked)
     assert (found["secure"], found["network"]) == expected
 
 
-async def test_what_is_no_network_is_refused() -> None:
+async def test_an_invalid_network_is_refused() -> None:
     with pytest.raises(ParameterError) as refused:
         transport(await context(""), network="eth1")
     assert refused.value.errors == {
@@ -83,7 +83,7 @@ async def test_what_is_no_network_is_refused() -> None:
 
 
 @pytest.mark.parametrize("option", ["fast", "secure,network=eth1", "secure,port=7", "secure,insecure"])
-async def test_an_option_that_can_not_be_read_is_said_and_never_taken_as_less_safe(option: str) -> None:
+async def test_an_unreadable_option_is_reported_and_never_falls_back_to_insecure(option: str) -> None:
     with pytest.raises(
         KvorumError, match=r"can't read the option 'migration' of the cluster: .*; correct it in datacenter"
     ):

@@ -31,7 +31,9 @@ def walk(state: State, results: list[Outcome]) -> tuple[State, list[tuple[Do, Ou
 
 
 @given(st.booleans(), st.booleans(), outcomes)
-def test_never_twice_and_never_lost(online: bool, local: bool, results: list[Outcome]) -> None:
+def test_the_guest_never_runs_twice_and_is_never_lost(
+    online: bool, local: bool, results: list[Outcome]
+) -> None:
     state, trace, moved = walk(begin(online=online, local_disks=local), results)
     done = [do for do, _ in trace]
     assert state.committed is moved
@@ -66,7 +68,7 @@ def test_only_local_disks_need_a_pause_before_the_last_memory_and_a_wait_at_the_
     assert names == ["CHECK", "LOCK", "PREPARE", "SEND", "COMMIT", "RESUME_TARGET"]
 
 
-def test_everything_that_stands_against_it_is_said_at_once() -> None:
+def test_all_obstacles_are_reported_at_once() -> None:
     disks = [
         DiskRequest(key="scsi0", volid="big:100/a", storage="big", format="raw", size=2 << 30, shared=False),
         DiskRequest(key="scsi1", volid="gone:100/b", storage="gone", format="raw", size=1, shared=True),

@@ -106,7 +106,7 @@ async def test_the_next_daemon_keeps_guest_and_disk_as_well(world: World, node: 
     await asyncio.gather(task, return_exceptions=True)
 
 
-async def test_a_guest_that_arrived_half_starts_anew_with_its_disk_once_its_source_is_off(
+async def test_a_half_migrated_guest_restarts_with_its_disk_once_its_source_is_off(
     world: World,
 ) -> None:
     """The source loses power during the memory transfer. Its connections stay open but silent."""

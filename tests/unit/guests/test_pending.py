@@ -18,13 +18,13 @@ def text(config: GuestConfig) -> str:
     return config.document.render()
 
 
-def test_what_waits_stands_in_its_section_before_the_snapshots() -> None:
+def test_pending_changes_have_their_section_before_the_snapshots() -> None:
     config = staged(parse(BASE + TREE), ConfigChange({"cores": "2"}, frozenset({"memory"})))
     assert text(config) == BASE + "\n[PENDING]\ndelete: memory\ncores: 2\n" + TREE
     assert config.cores == 1, "the running guest is as before"
 
 
-def test_what_qemu_need_not_know_changes_at_once() -> None:
+def test_settings_that_do_not_affect_qemu_change_at_once() -> None:
     config = staged(parse(BASE), ConfigChange({"name": "db", "cores": "2"}))
     assert (config.name, config.pending.changes) == ("db", {"cores": "2"})
 
@@ -34,7 +34,7 @@ def test_a_setting_that_is_set_back_waits_no_longer() -> None:
     assert text(staged(waiting, ConfigChange({"cores": "1"}))) == BASE
 
 
-def test_the_last_word_on_a_setting_counts() -> None:
+def test_the_last_change_of_a_setting_wins() -> None:
     config = staged(parse(BASE), ConfigChange({"memory": "1024"}))
     config = staged(config, ConfigChange({}, frozenset({"memory"})))
     assert (dict(config.pending.changes), dict(config.pending.delete)) == ({}, {"memory": False})
@@ -84,7 +84,7 @@ def test_an_unused_volume_is_listed_once_when_a_drive_that_waits_for_it_is_dropp
     assert "unused0" not in waiting.applied().settings
 
 
-def test_each_row_has_its_value_now_and_the_one_that_waits() -> None:
+def test_each_row_has_the_current_and_the_pending_value() -> None:
     config = staged(parse(BASE), ConfigChange({"cores": "2", "sockets": "2"}, frozenset({"memory"})))
     shown = {row["key"]: row for row in rows(config.settings, config.pending)}
     assert shown["cores"] == {"key": "cores", "value": 1, "pending": 2}
@@ -93,7 +93,7 @@ def test_each_row_has_its_value_now_and_the_one_that_waits() -> None:
     assert shown["name"] == {"key": "name", "value": "web"}
 
 
-def test_what_waits_and_can_not_be_read_is_reported_and_stays_without_effect() -> None:
+def test_an_unreadable_pending_value_is_reported_and_ignored() -> None:
     start = "cores: 1\n\n[PENDING]\ncores: many\nmemory: 64\n"
     config = parse(start)
     assert "line 4: key 'cores'" in config.trouble
@@ -108,7 +108,7 @@ WAITING = "local:100/vm-100-disk-1.raw,size=1G"
 ANEW = "local:100/vm-100-disk-2.raw,size=1G"
 
 
-def test_a_disk_that_waits_and_is_asked_for_anew_leaves_its_first_volume_unused() -> None:
+def test_replacing_a_pending_disk_leaves_its_first_volume_unused() -> None:
     """A second ``qm set --sata0 local:4`` creates a second volume, and the first must not be orphaned."""
     waiting = staged(parse(BASE), ConfigChange({"sata0": WAITING}))
     config = staged(waiting, ConfigChange({"sata0": ANEW}))
@@ -122,7 +122,7 @@ def test_a_disk_that_waits_and_is_deleted_leaves_its_volume_unused() -> None:
     assert (bool(config.pending), config.settings["unused0"]) == (False, WAITING.partition(",")[0])
 
 
-def test_a_disk_that_waited_and_is_asked_for_anew_once_the_guest_is_off_is_kept_too() -> None:
+def test_a_pending_disk_that_is_replaced_while_the_guest_is_off_is_kept_too() -> None:
     waiting = staged(parse(BASE), ConfigChange({"sata0": WAITING}))
     config = settled(waiting, ConfigChange({"sata0": ANEW}))
     assert (config.settings["sata0"], config.settings["unused0"]) == (ANEW, WAITING.partition(",")[0])

@@ -100,7 +100,7 @@ def extents(disk: PointDisk) -> list[tuple[int, int]]:
         return [(e.offset // MIB, e.length // MIB) for e in source.extents() if e.data]
 
 
-async def test_the_reader_sees_the_instant_and_not_what_the_guest_writes_later(reading: Reading) -> None:
+async def test_the_reader_sees_the_point_in_time_and_no_later_writes(reading: Reading) -> None:
     await reading.node.manager.start(100)
     async with reading.points.take(100, "backup", reading.log) as point:
         await reading.write(2)
@@ -123,7 +123,7 @@ async def test_a_running_guest_without_disks_can_be_backed_up_again_and_again(re
             assert point.disks == {}
 
 
-async def test_the_guest_overwrites_for_free_what_the_reader_needs_no_more(reading: Reading) -> None:
+async def test_blocks_that_the_reader_has_released_are_overwritten_without_a_copy(reading: Reading) -> None:
     def forget(disk: PointDisk, offset: int, length: int) -> None:
         with disk.open() as source:
             source.forget(offset, length)
@@ -160,7 +160,7 @@ async def test_a_stopped_guests_disks_are_read_in_the_same_way(reading: Reading)
     assert not reading.node.manager.starter.files.path(100, "nbd").exists()
 
 
-async def test_what_has_changed_since_a_point_is_told(reading: Reading) -> None:
+async def test_the_changes_since_a_point_are_reported(reading: Reading) -> None:
     await reading.node.manager.start(100)
     ids = [""]
 

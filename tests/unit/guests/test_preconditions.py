@@ -149,7 +149,7 @@ def test_every_method_that_begins_a_task_is_asked() -> None:
     [(name, values) for name, each in ASKED.items() for values in each],
     ids=(f"{number}" for number in itertools.count()),
 )
-async def test_what_is_known_is_told_at_once(
+async def test_predictable_errors_are_raised_before_a_task_starts(
     world: World, state: str, name: str, values: dict[str, object]
 ) -> None:
     if (name, state) == COPIES_A_RUNNING_DISK:

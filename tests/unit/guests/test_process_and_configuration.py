@@ -262,7 +262,7 @@ async def test_a_guest_that_another_node_runs_neither_starts_nor_is_destroyed_he
         await publishing
 
 
-async def test_the_news_of_a_guests_end_on_another_node_is_waited_for(world: World) -> None:
+async def test_a_start_waits_for_the_report_that_the_guest_ended_on_another_node(world: World) -> None:
     await world.shared.write(THERE, TEXT)
     record = statistics.GuestRecord(vmid=100, name="t", status="running")
     store = world.nodes["n1"].store
@@ -303,7 +303,7 @@ async def test_a_process_that_no_signal_ends_is_reported(
 
 
 @pytest.mark.parametrize("command", ["stop", "forced shutdown"])
-async def test_without_quorum_root_on_the_node_can_end_a_guest_by_a_word_of_its_own(
+async def test_without_quorum_local_root_can_stop_a_guest_with_an_explicit_option(
     world: World, command: str
 ) -> None:
     pid = await make(world, "running", "here")

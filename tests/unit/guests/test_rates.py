@@ -123,13 +123,13 @@ async def asked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
     await world.close()
 
 
-async def test_nobody_asks_and_the_smallest_limit_counts(asked: Asked) -> None:
+async def test_without_a_requested_rate_the_smallest_limit_applies(asked: Asked) -> None:
     assert await asked.rate("clone", newid="200", full="1", storage="shared") == 300
     assert await asked.rate("move_disk", disk="scsi0", storage="shared") == 500
     assert await asked.rate("migrate", target="n2", with_local_disks="1") == 200
 
 
-async def test_a_clone_s_addresses_begin_as_the_cluster_says(asked: Asked) -> None:
+async def test_a_clones_mac_addresses_have_the_clusters_prefix(asked: Asked) -> None:
     await asked.world.shared.write("datacenter.cfg", "mac_prefix: 02:AB\n")
     await asked.rate("clone", newid="200")
     assert asked.options[-1].mac_prefix == "02:AB"
@@ -137,13 +137,13 @@ async def test_a_clone_s_addresses_begin_as_the_cluster_says(asked: Asked) -> No
     assert made["net0"].startswith("virtio=02:AB:")
 
 
-async def test_who_may_allocate_there_asks_for_what_it_wants(asked: Asked) -> None:
+async def test_a_user_who_may_allocate_there_chooses_any_rate(asked: Asked) -> None:
     assert await asked.rate("clone", newid="200", full="1", storage="shared", bwlimit="0") == 0
     assert await asked.rate("move_disk", disk="scsi0", storage="shared", bwlimit="9000") == 9000
     assert await asked.rate("migrate", target="n2", with_local_disks="1", bwlimit="9000") == 9000
 
 
-async def test_others_ask_for_less_alone(asked: Asked) -> None:
+async def test_other_users_may_only_lower_the_rate(asked: Asked) -> None:
     assert await asked.rate("clone", USER, newid="200", full="1", storage="shared", bwlimit="0") == 300
     assert await asked.rate("move_disk", USER, disk="scsi0", storage="shared", bwlimit="9000") == 500
     assert await asked.rate("migrate", USER, target="n2", with_local_disks="1", bwlimit="50") == 50
@@ -175,7 +175,7 @@ async def test_an_import_keeps_to_the_storage_s_limit_for_restores(asked: Asked,
     assert await asked.import_rate(IMPORT, source=image, storage="local") == 700
 
 
-async def test_who_may_allocate_there_imports_as_fast_as_it_wants(asked: Asked, image: str) -> None:
+async def test_a_user_who_may_allocate_there_imports_at_any_rate(asked: Asked, image: str) -> None:
     disk = f"local:0,import-from={image}"
     assert await asked.import_rate(CREATE, vmid="200", scsi0=disk, bwlimit="0") == 0
     assert await asked.import_rate(CREATE, vmid="201", scsi0=disk, bwlimit="9000") == 9000
@@ -191,7 +191,7 @@ async def test_an_import_from_a_storage_keeps_to_its_limit_too(asked: Asked, ima
     assert await asked.import_rate(CREATE, USER, vmid="202", scsi0=disk, bwlimit="50") == 50
 
 
-async def test_where_the_storages_say_nothing_the_cluster_s_limit_counts(asked: Asked, image: str) -> None:
+async def test_without_storage_limits_the_clusters_limit_applies(asked: Asked, image: str) -> None:
     await asked.world.shared.write("datacenter.cfg", "bwlimit: default=1000,restore=800\n")
     config = asked.world.shared.read("storage.cfg")
     assert config is not None

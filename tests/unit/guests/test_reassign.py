@@ -162,7 +162,7 @@ SNAPSHOT = "\n[one]\nscsi3: aa:100/vm-100-disk-1.raw\n"
         (DISK, "\n[PENDING]\nscsi1: aa:1/vm-1-x.raw\n", "scsi0", "scsi1", set(), "already has 'scsi1'"),
     ],
 )  # fmt: skip
-def test_what_is_in_use_is_not_given_away(
+def test_a_disk_in_use_is_not_reassigned(
     reassigner: str, taker: str, key: str, to: str, runs: set[int], said: str
 ) -> None:
     with pytest.raises(GuestError, match=said):
@@ -181,7 +181,7 @@ def volume(volid: str, size: int = MIB, vmid: int = 100) -> Volume:
     return Volume(volid=volid, content="images", format="raw", size=size, vmid=vmid)
 
 
-def test_volumes_that_nobody_names_become_unused_and_sizes_are_set_right() -> None:
+def test_unreferenced_volumes_become_unused_and_sizes_are_corrected() -> None:
     reassigned = config(
         100,
         "ide2: aa:iso/x.iso,media=cdrom,size=3M\nscsi0: aa:100/vm-100-disk-0.raw,ssd=1,size=1M\n"

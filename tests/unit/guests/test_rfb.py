@@ -59,7 +59,7 @@ VECTOR = "b866924125c8eebb9debc1db61c538e2"
     ],
     ids=["3.8", "3.7", "3.3", "apple's", "in-pieces"],
 )
-async def test_who_knows_the_password_comes_in(words: Sequence[bytes], expected: bytes) -> None:
+async def test_the_right_password_is_accepted(words: Sequence[bytes], expected: bytes) -> None:
     talker = Talker(*words, password="secret12")
     await admitted(talker)
     assert talker.heard.startswith(b"RFB 003.008\n" + expected)
@@ -82,7 +82,9 @@ async def test_a_wrong_password_is_refused(words: Sequence[bytes], told: bytes) 
 
 
 @pytest.mark.parametrize(("version", "told"), [(b"RFB 003.008\n", bytes(4)), (b"RFB 003.007\n", b"")])
-async def test_where_the_websocket_has_checked_the_ticket_none_is_enough(version: bytes, told: bytes) -> None:
+async def test_no_password_is_needed_if_the_websocket_has_checked_the_ticket(
+    version: bytes, told: bytes
+) -> None:
     talker = Talker(version, b"\1", b"\1")
     await admitted(talker, "PVEVNC:1", demanded=False)
     assert talker.heard == b"RFB 003.008\n" + b"\2\2\1" + told
@@ -96,17 +98,17 @@ async def test_where_the_websocket_has_checked_the_ticket_none_is_enough(version
         ((b"RFB 003.008\n", b"\1"), "security type 1"),
     ],
 )
-async def test_who_speaks_otherwise_is_told(words: Sequence[bytes], said: str) -> None:
+async def test_a_client_of_another_protocol_gets_an_error(words: Sequence[bytes], said: str) -> None:
     with pytest.raises(BadClient, match=said):
         await admitted(Talker(*words))
 
 
-async def test_who_goes_in_the_middle_is_gone() -> None:
+async def test_a_client_that_disconnects_in_the_handshake_counts_as_gone() -> None:
     with pytest.raises(ConnectionError):
         await admitted(Talker(b"RFB 003.008\n", b"", b"\2", b"123"))
 
 
-async def test_a_server_without_password_is_entered_to_share() -> None:
+async def test_a_server_without_password_is_joined_in_shared_mode() -> None:
     server = Talker(b"RFB 003.008\n", b"\2\2\1", b"\0\0", b"\0\0and more")
     stream = server.stream
     await rfb.enter(stream, server.hear)
@@ -123,13 +125,13 @@ async def test_a_server_without_password_is_entered_to_share() -> None:
         ((b"RFB 003.008\n", b"\1\1", b"\0\0\0\1"), "refused"),
     ],
 )
-async def test_a_server_that_is_otherwise_is_named(words: Sequence[bytes], said: str) -> None:
+async def test_an_incompatible_server_is_reported(words: Sequence[bytes], said: str) -> None:
     server = Talker(*words)
     with pytest.raises(KvorumError, match=said):
         await rfb.enter(server.stream, server.hear)
 
 
-def test_passwords_are_as_long_as_they_count() -> None:
+def test_new_passwords_are_unique_and_have_the_vnc_length() -> None:
     made = {rfb.new_password() for _ in range(50)}
     assert len(made) == 50 and {len(password) for password in made} == {rfb.PASSWORD_LENGTH}
 

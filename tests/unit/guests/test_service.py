@@ -22,7 +22,7 @@ HALF_MADE = '{"volume":"late:102/vm-102-disk-0.raw","file":""}'
 UNFINISHED = '{"vmid":100,"purpose":"import","volumes":["late:100/vm-100-disk-0.raw"]}'
 
 
-async def test_what_an_earlier_daemon_left_is_removed_once_its_storage_is_there(
+async def test_an_earlier_daemons_leftovers_are_removed_once_their_storage_is_available(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def facts(paths: Paths) -> Any:

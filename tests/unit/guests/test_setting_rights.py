@@ -112,7 +112,9 @@ def test_a_privilege_opens_its_own_settings_alone(privilege: str) -> None:
         ("", f"{IMAGE},media=cdrom", {DISK}),
     ],
 )
-def test_who_may_change_cds_takes_no_disk_away(present: str, new: str | None, needs: set[str]) -> None:
+def test_the_right_to_change_cds_does_not_allow_removing_disks(
+    present: str, new: str | None, needs: set[str]
+) -> None:
     text = f"ide2: {present}\n" if present else ""
     config = GuestConfig.parse(MINE, text)
     settings, gone = ({"ide2": new}, []) if new else ({}, ["ide2"])
@@ -129,7 +131,7 @@ def test_who_may_change_cds_takes_no_disk_away(present: str, new: str | None, ne
 @pytest.mark.parametrize(
     "line", ["usb0: host=1-2", "serial0: /dev/ttyS0", "args: -S", "hookscript: a:snippets/b"]
 )
-def test_what_only_root_may_set_only_root_takes_away(line: str) -> None:
+def test_only_root_removes_root_only_settings(line: str) -> None:
     key = line.partition(":")[0]
     config = GuestConfig.parse(MINE, line + "\n")
     everything = Rights({(f"/vms/{MINE}", privilege) for privilege in PRIVILEGES})

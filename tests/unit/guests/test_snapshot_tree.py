@@ -54,7 +54,7 @@ def section(of: GuestConfig, name: str) -> dict[str, str]:
     return dict(tree.snapshot(of, name).settings)
 
 
-def test_snapshots_are_the_sections_that_are_nothing_else() -> None:
+def test_all_sections_but_the_special_ones_are_snapshots() -> None:
     found = tree.snapshots(config(TEXT + "\n[special:cloudinit]\nciuser: x\n"))
     assert set(found) == {"one", "two"}
     assert found["one"].description == "the first %\n"
@@ -71,7 +71,7 @@ def test_the_list_has_the_tree_and_where_the_guest_is() -> None:
 
 
 @pytest.mark.parametrize("name", ["current", "Current", "pending", "one", "1st", "a b", "x", "a" * 41])
-def test_a_name_that_cant_be_is_refused(name: str) -> None:
+def test_an_invalid_name_is_refused(name: str) -> None:
     with pytest.raises(GuestError, match=name[:5]):
         tree.check_name(config(), name)
 
@@ -97,18 +97,18 @@ def test_a_snapshot_is_noted_before_it_is_whole_and_has_the_settings_of_its_time
     assert whole.pending == config().pending
 
 
-def test_one_that_is_given_up_leaves_the_very_text_of_before() -> None:
+def test_an_aborted_snapshot_restores_the_exact_previous_text() -> None:
     noted = tree.begun(config(), "three", 3000, "notes")
     assert tree.given_up(noted, "three").document.render() == config().document.render()
 
 
-def test_sections_stand_in_the_known_order() -> None:
+def test_sections_are_in_the_known_order() -> None:
     noted = tree.begun(config(), "alpha", 3000, "")
     assert noted.document.sections == ("PENDING", "alpha", "one", "two")
     assert tree.begun(noted, "oz", 1, "").document.sections == ("PENDING", "alpha", "one", "oz", "two")
 
 
-def test_going_back_has_the_settings_of_then_and_loses_no_volume() -> None:
+def test_a_rollback_restores_the_settings_and_loses_no_volume() -> None:
     marked = tree.marked(config(), "one", Step.ROLL_BACK)
     assert marked.lock == "rollback" and tree.snapshot(marked, "one").step is Step.ROLL_BACK
     after = tree.rolled_back(marked, "one", "2" * 8 + "-2222-2222-2222-" + "2" * 12)
@@ -127,7 +127,7 @@ def test_going_back_has_the_settings_of_then_and_loses_no_volume() -> None:
     assert section(after, "one") == section(config(), "one")
 
 
-def test_a_guest_that_goes_back_learns_it_by_a_new_generation() -> None:
+def test_a_rollback_gives_the_guest_a_new_generation_id() -> None:
     new = "22222222-2222-2222-2222-222222222222"
     assert tree.rolled_back(config(), "two", new).text("vmgenid") == new
 
@@ -139,12 +139,12 @@ def test_an_unused_volume_that_was_a_drive_then_is_one_again() -> None:
     assert all("vm-100-disk-1" not in disk.file for disk in after.unused.values())
 
 
-def test_a_section_that_says_something_wrong_is_named_before_anything_is_done() -> None:
+def test_an_invalid_section_is_named_before_anything_is_done() -> None:
     with pytest.raises(GuestConfigError, match="memory"):
         tree.rolled_back(config(TEXT.replace("memory: 256", "memory: lots")), "one", "")
 
 
-def test_what_came_after_a_deleted_snapshot_comes_after_its_parent() -> None:
+def test_children_of_a_deleted_snapshot_get_its_parent() -> None:
     text = TEXT + "\n[three]\nparent: two\nsnaptime: 3000\nscsi0: local:100/vm-100-disk-0.qcow2,size=4G\n"
     after = tree.deleted(tree.marked(config(text), "two", Step.DELETE), "two")
     assert set(tree.snapshots(after)) == {"one", "three"}

@@ -231,7 +231,9 @@ async def test_a_snapshot_that_cant_be_deleted_leaves_the_guest_usable_and_goes_
     assert tree.snapshot(world.config(), "three").parent == "one"
 
 
-async def test_with_force_a_snapshot_goes_though_a_disk_keeps_its(prepared: World, tmp_path: Path) -> None:
+async def test_with_force_a_snapshot_is_removed_even_if_a_disk_keeps_it(
+    prepared: World, tmp_path: Path
+) -> None:
     world = await copy_of(prepared, tmp_path / "world")
 
     async def stuck(path: Path, name: str) -> None:
@@ -245,7 +247,7 @@ async def test_with_force_a_snapshot_goes_though_a_disk_keeps_its(prepared: Worl
     assert [text for text in world.log.warnings if "can't be removed: the storage is away" in text]
 
 
-async def test_a_write_of_unknown_fate_that_took_effect_is_a_snapshot(
+async def test_a_write_with_unknown_outcome_that_took_effect_makes_a_snapshot(
     prepared: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world = await copy_of(prepared, tmp_path / "world")
@@ -266,7 +268,7 @@ async def test_a_write_of_unknown_fate_that_took_effect_is_a_snapshot(
     assert "three" in tree.snapshots(world.config())
 
 
-async def test_what_has_no_snapshots_is_refused_by_its_name_and_nothing_changes(
+async def test_a_disk_without_snapshot_support_is_refused_by_name_and_nothing_changes(
     prepared: World, tmp_path: Path
 ) -> None:
     world = await copy_of(prepared, tmp_path / "world")
@@ -285,7 +287,7 @@ async def test_what_has_no_snapshots_is_refused_by_its_name_and_nothing_changes(
         await take(world)
 
 
-async def test_a_guest_goes_back_only_to_what_is_there(prepared: World, tmp_path: Path) -> None:
+async def test_a_rollback_needs_an_existing_snapshot(prepared: World, tmp_path: Path) -> None:
     world = await copy_of(prepared, tmp_path / "world")
     with pytest.raises(GuestError, match="snapshot 'four' does not exist; VM 100 has: one, two"):
         await world.snapshots.roll_back(100, "four", who="root@pam", log=world.log)

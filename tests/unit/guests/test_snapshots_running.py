@@ -117,14 +117,14 @@ async def test_a_guest_that_came_by_an_encrypted_migration_gives_its_memory(worl
     assert any("state" in name for name in world.volumes())
 
 
-async def test_disks_alone_are_one_transaction_for_which_nobody_stands_still(world: World) -> None:
+async def test_a_disk_only_snapshot_is_one_transaction_without_a_pause(world: World) -> None:
     await world.take(with_memory=False)
     world.assert_sound()
     assert world.qemu.commands.count("transaction") == 1 and world.qemu.still == []
     assert tree.snapshot(world.config, "one").memory is None
 
 
-async def test_a_storage_that_makes_its_own_has_the_guest_stand_still(
+async def test_a_storage_with_its_own_snapshots_pauses_the_guest(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     states: list[str] = []
@@ -143,7 +143,7 @@ async def test_a_storage_that_makes_its_own_has_the_guest_stand_still(
     assert states == ["paused", "paused"] and "transaction" not in world.qemu.commands
 
 
-async def test_the_state_of_a_tpm_is_copied_while_the_guest_stands_still(
+async def test_the_state_of_a_tpm_is_copied_while_the_guest_is_paused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world = World(tmp_path, settings="tpmstate0: local:100/vm-100-disk-2.raw,size=4M,version=v2.0\n")
@@ -239,13 +239,13 @@ async def test_a_write_that_the_store_refuses_takes_everything_back(tmp_path: Pa
         assert not tree.snapshots(world.config)
 
 
-async def test_a_guest_that_stood_still_before_stands_still_after(world: World) -> None:
+async def test_a_paused_guest_stays_paused(world: World) -> None:
     world.qemu.status = "paused"
     await world.take(with_memory=False)
     assert world.qemu.status == "paused" and "cont" not in world.qemu.commands
 
 
-async def test_what_a_killed_daemon_had_stand_still_goes_on_with_the_next(world: World) -> None:
+async def test_the_next_daemon_resumes_a_guest_that_a_killed_one_paused(world: World) -> None:
     reached = asyncio.Event()
     real = world.qemu.execute
 
@@ -351,7 +351,7 @@ async def test_a_guest_that_writes_too_fast_is_stopped_after_some_passes(
     assert "is paused until its memory is saved" in world.log.text
 
 
-async def test_a_state_volume_that_cant_be_made_is_said_and_the_guest_never_stands_still(
+async def test_a_failure_to_create_the_state_volume_is_reported_and_never_pauses_the_guest(
     tmp_path: Path,
 ) -> None:
     world = World(tmp_path, settings="vmstatestorage: elsewhere\n")

@@ -80,7 +80,7 @@ async def test_a_wrong_password_opens_nothing_and_counts_as_nobody(node: Node) -
 @pytest.mark.parametrize(
     "said", [b"GET / HTTP/1.1\r\n\r\n", b"REDQ" + struct.pack("<III", 1, 0, 18) + bytes(18)]
 )
-async def test_what_is_no_spice_is_told_apart(node: Node, said: bytes) -> None:
+async def test_other_protocols_than_spice_are_detected(node: Node, said: bytes) -> None:
     await start(node)
     client = Client()
     talk = shown(node, client, SpiceSession(100, ANNA))
@@ -90,7 +90,7 @@ async def test_what_is_no_spice_is_told_apart(node: Node, said: bytes) -> None:
 
 
 @pytest.mark.parametrize(("caps", "header"), [(USUAL, "<HI"), (AUTH_SELECTION, "<8xHI4x")])
-async def test_each_message_of_qemus_is_one_of_the_websockets(node: Node, caps: int, header: str) -> None:
+async def test_each_qemu_message_is_one_websocket_message(node: Node, caps: int, header: str) -> None:
     """Each becomes a TLS record, and spice-gtk misses the second message in a record."""
     await start(node)
     session, client = SpiceSession(100, ANNA), Client()
@@ -123,7 +123,7 @@ async def test_the_guests_end_ends_its_channels_with_its_reason(node: Node) -> N
     assert await talk == "VM 100 is off (stopped by request)"
 
 
-async def test_a_guest_without_spice_says_so(node: Node) -> None:
+async def test_a_guest_without_spice_is_reported(node: Node) -> None:
     await start(node, "memory: 32\n")
     with pytest.raises(GuestError, match="VM 100 runs without SPICE"):
         await shown(node, Client(), SpiceSession(100, ANNA))
@@ -171,7 +171,7 @@ async def test_a_stopped_task_ends_the_channels(node: Node) -> None:
         await talk
 
 
-async def test_who_has_seen_the_ticket_opens_few_channels_at_once(
+async def test_a_ticket_opens_only_a_few_channels_at_once(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("kvorum.guests.console.spice.MAX_ASKING", 1)
@@ -206,7 +206,7 @@ async def test_a_second_client_takes_the_display_from_the_first(
     assert await talks[1] == ""
 
 
-async def test_a_session_nobody_comes_to_ends(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_session_without_a_client_ends(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("kvorum.guests.console.spice.COME_TIMEOUT_S", 0.01)
     await start(node)
     sessions = SpiceSessions()
@@ -231,7 +231,7 @@ async def test_a_guest_that_ends_before_its_client_comes_ends_the_session_with_i
         sessions.find(session.id, 100)
 
 
-def test_a_session_is_of_its_guest_alone_and_they_are_not_without_number() -> None:
+def test_sessions_belong_to_one_guest_and_their_number_is_limited() -> None:
     sessions = SpiceSessions()
     session = sessions.begin(100, ANNA)
     with pytest.raises(KvorumError, match="request a new connection file"):
@@ -296,7 +296,7 @@ def test_sound_folders_video_and_usb_are_the_clients() -> None:
         ("usb1: spice\n", "usb1: spice needs a SPICE display; set 'vga: qxl'"),
     ],
 )
-def test_what_only_a_client_can_use_is_refused_where_none_can_come(text: str, why: str) -> None:
+def test_client_features_are_refused_without_a_spice_display(text: str, why: str) -> None:
     with pytest.raises(GuestConfigError, match=why):
         build(text)
 

@@ -34,6 +34,6 @@ def test_no_piece_has_bytes_of_two_messages(sizes: list[int], cuts: set[int], mi
 
 
 @pytest.mark.parametrize("mini", [True, False])
-def test_what_arrives_of_a_long_message_goes_on_at_once(mini: bool) -> None:
+def test_parts_of_a_long_message_are_forwarded_at_once(mini: bool) -> None:
     whole = message(1 << 20, mini=mini)
     assert list(Messages(mini=mini).split(whole[:70000])) == [whole[:70000]]

@@ -119,7 +119,7 @@ async def test_a_ticket_is_for_its_guest_node_and_session_alone(world: World) ->
             await world.opened(world.authentication.spice_ticket(ticket), Client())
 
 
-async def test_a_display_of_another_kind_is_refused_with_what_to_do(world: World) -> None:
+async def test_a_display_of_another_kind_is_refused_with_the_remedy(world: World) -> None:
     await world.node.manager.stop(100)
     with pytest.raises(KvorumError, match="not running"):
         await world.file()

@@ -14,7 +14,7 @@ def tap(net: Path, name: str, rx: str, tx: str) -> None:
     (counters / "tx_bytes").write_text(tx)
 
 
-def test_what_the_host_receives_on_a_tap_its_guest_has_sent(tmp_path: Path) -> None:
+def test_bytes_that_the_host_receives_on_a_tap_count_as_sent_by_the_guest(tmp_path: Path) -> None:
     tap(tmp_path, "tap100i0", "7\n", "1000\n")
     tap(tmp_path, "tap100i1", "1\n", "200\n")
     tap(tmp_path, "tap1001i0", "5\n", "5\n")

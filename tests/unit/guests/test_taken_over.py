@@ -41,7 +41,7 @@ async def change(world: World, settings: dict[str, str]) -> None:
     await changes.make(100, ConfigChange(settings), who="root@pam")
 
 
-async def test_a_disk_in_vmwares_format_is_converted_by_the_command_that_is_said(world: World) -> None:
+async def test_a_vmware_disk_is_converted_by_the_suggested_command(world: World) -> None:
     node, old = world.nodes["n1"], world.root / "local/images/100/vm-100-disk-0.vmdk"
     subprocess.run(["qemu-img", "create", "-q", "-f", "vmdk", old, "2M"], check=True)
     subprocess.run(["qemu-io", "-f", "vmdk", "-c", "write -P 7 1M 64k", old], check=True, capture_output=True)
@@ -58,7 +58,7 @@ async def test_a_disk_in_vmwares_format_is_converted_by_the_command_that_is_said
     await node.manager.start(100)
 
 
-async def test_variables_of_2_mib_are_replaced_by_the_command_that_is_said() -> None:
+async def test_variables_of_2_mib_are_replaced_by_the_suggested_command() -> None:
     for options, keys in (("", ""), (",efitype=2m,pre-enrolled-keys=1", ",pre-enrolled-keys=1")):
         with pytest.raises(GuestError) as refused:
             build(f"bios: ovmf\nefidisk0: fast:100/vm-100-disk-0.raw{options}\n")

@@ -28,7 +28,7 @@ def guests(count: int, tags: str = "") -> list[GuestRecord]:
 
 
 @pytest.mark.parametrize(("count", "compressed"), [(1, False), (100, False), (400, True)])
-def test_all_guests_of_a_node_are_told_whole(count: int, compressed: bool) -> None:
+def test_all_guests_of_a_node_are_published_completely(count: int, compressed: bool) -> None:
     told = encode_records(guests(count), compressed=compressed)
     assert len(told) <= VALUE_BYTES
     assert decode_records(told) == guests(count)
@@ -48,7 +48,7 @@ def test_one_guest_never_keeps_the_others_back(compressed: bool) -> None:
 
 
 @pytest.mark.parametrize("data", [b"", b"\x78nonsense", b"\xc1", b'{"a": 1}'])
-def test_nonsense_is_told_as_such(data: bytes) -> None:
+def test_nonsense_is_reported_as_invalid(data: bytes) -> None:
     with pytest.raises(ValueError, match=r"."):
         decode_records(data)
 

@@ -20,14 +20,14 @@ async def test_the_state_of_a_new_tpm_is_written_into_its_volume(tmp_path: Path)
     assert "BEGIN CERTIFICATE" in (tmp_path / "authority/issuercert.pem").read_text()
 
 
-async def test_without_the_tools_a_sentence_names_the_package(
+async def test_without_the_tools_a_message_names_the_package(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     assert "install Debian's package swtpm-tools" in await tpm_setup.endorse(tmp_path / "x", tmp_path)
 
 
-async def test_what_the_tool_says_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_tools_error_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in (tpm_setup.PROGRAM, tpm_setup.SIGNER):
         (tmp_path / name).write_text("#!/bin/sh\necho first\necho 'no entropy'\nexit 1\n")
         (tmp_path / name).chmod(0o755)

@@ -136,7 +136,7 @@ async def test_a_disk_that_a_snapshot_names_stays_when_its_entry_goes(tmp_path: 
     assert "vm-100-disk-2.raw" in world.images and world.notes == []
 
 
-async def test_a_write_of_unknown_fate_that_took_effect_keeps_its_disk(
+async def test_a_write_with_unknown_outcome_that_took_effect_keeps_its_disk(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world, _, _ = await begun(tmp_path, "import")
@@ -201,7 +201,7 @@ async def test_a_destroyed_guests_volume_that_cant_be_removed_is_a_warning_and_t
     world.assert_sound()
 
 
-async def test_what_another_has_under_the_same_name_is_not_touched(tmp_path: Path) -> None:
+async def test_another_owners_volume_of_the_same_name_is_not_touched(tmp_path: Path) -> None:
     world, _, _ = await begun(tmp_path, "import")
     path = world.root / "vz/images/100/vm-100-disk-7.raw"
     path.write_bytes(b"somebody's")
@@ -237,7 +237,7 @@ async def test_a_volume_is_owned_by_its_whole_name(tmp_path: Path) -> None:
     assert not owned(VolumeId.parse("cal:100/vm-100-disk-10.raw"))
 
 
-async def test_what_version_0_1_0_recorded_is_settled(tmp_path: Path) -> None:
+async def test_a_record_of_version_0_1_0_is_recovered(tmp_path: Path) -> None:
     world, _, _ = await begun(tmp_path, "import")
     folder = world.node.paths.state / "unfinished"
     folder.mkdir(parents=True, exist_ok=True)
@@ -255,7 +255,7 @@ async def test_what_version_0_1_0_recorded_is_settled(tmp_path: Path) -> None:
     assert world.store.read("nodes/n1/qemu-server/101.conf") is None
 
 
-async def test_a_record_that_can_not_be_settled_is_told_once_and_keeps_no_other(
+async def test_a_record_that_cannot_be_recovered_is_reported_once_and_blocks_no_other(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     world, _, _ = await begun(tmp_path, "import")
@@ -270,7 +270,9 @@ async def test_a_record_that_can_not_be_settled_is_told_once_and_keeps_no_other(
     assert caplog.text.count("'nonsense' is not a volume id") == 1
 
 
-async def test_what_can_not_be_noted_is_not_begun(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_operation_that_cannot_be_recorded_does_not_start(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     world = World(tmp_path)
     await world.setup()
 

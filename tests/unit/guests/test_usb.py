@@ -70,7 +70,7 @@ def test_a_device_is_found_by_its_ids_or_its_port_and_opened_for_qemu(
         ("usb0: mapping=stick", "usb0: mapping=stick: mappings are not supported"),
     ],
 )
-def test_what_can_not_be_handed_over_is_said(world: Path, text: str, sentence: str) -> None:
+def test_a_device_that_cannot_be_passed_through_is_reported(world: Path, text: str, sentence: str) -> None:
     with pytest.raises(KvorumError, match=sentence):
         opened(world, text)
 

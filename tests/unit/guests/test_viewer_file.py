@@ -23,7 +23,7 @@ def certificate(*names: tuple[x509.ObjectIdentifier, str]) -> str:
 ORGANISATION = (NameOID.ORGANIZATION_NAME, "Kvorum"), (NameOID.COMMON_NAME, "n1.example")
 
 
-def test_a_subject_stands_in_the_certificates_own_order() -> None:
+def test_a_subject_has_the_certificates_own_order() -> None:
     assert subject(certificate(*ORGANISATION)) == "O=Kvorum,CN=n1.example"
     assert subject(certificate(*reversed(ORGANISATION))) == "CN=n1.example,O=Kvorum"
 

@@ -71,7 +71,7 @@ def test_a_tap_never_has_its_bridges_lowest_address_nor_its_guests(mac: str, add
         ),
     ],
 )
-def test_what_can_not_be_wired_is_said(options: str, bridge: Bridge, sentence: str) -> None:
+def test_a_card_that_cannot_be_connected_is_reported(options: str, bridge: Bridge, sentence: str) -> None:
     with pytest.raises(GuestError, match=sentence):
         wired(options, bridge)
 
@@ -196,7 +196,7 @@ def test_a_kernel_without_vlans_is_named_and_the_guest_does_not_start(refuses: s
             wiring.make_vlan_bridge(Kernel("eno1", "bond0", refuses=refuses), "net0", wired(",tag=5", PLAIN))
 
 
-def test_a_rate_holds_both_ways_or_says_that_it_does_not() -> None:
+def test_a_rate_limits_both_directions_or_reports_that_it_does_not() -> None:
     plan = wired(",rate=10", PLAIN)
     kernel = Kernel()
     assert wiring.set_rate(kernel, 1, plan)

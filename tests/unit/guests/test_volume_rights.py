@@ -79,14 +79,14 @@ async def test_another_guests_volume_needs_a_right_on_it_or_on_the_whole_storage
         ("local:0,import-from=local:backup/vzdump-qemu-200.vma.zst", "backup"),
     ],
 )
-async def test_what_is_no_image_is_nobodys_disk(tenants: Tenants, value: str, said: str) -> None:
+async def test_only_images_can_be_attached_as_disks(tenants: Tenants, value: str, said: str) -> None:
     with pytest.raises(ParameterError, match=said):
         await tenants.call(
             f"PUT {_VM}/config", {*OWNER, ("/storage/local", "Datastore.Allocate")}, scsi1=value
         )
 
 
-async def test_what_is_ones_own_and_what_one_has_already_needs_nothing_more(tenants: Tenants) -> None:
+async def test_own_and_already_attached_volumes_need_no_further_right(tenants: Tenants) -> None:
     await tenants.call(f"PUT {_VM}/config", OWNER, scsi0="local:100/vm-100-disk-0.raw,cache=unsafe")
     image = tenants.root / "vz/template/iso/debian.iso"
     with pytest.raises(ParameterError, match=r"'local:iso/debian\.iso' does not exist"):
@@ -137,12 +137,14 @@ def test_only_a_guests_own_volume_is_given_to_its_qemu(tmp_path: Path) -> None:
         ("local:iso/a.iso", "media=cdrom"),
     ],
 )
-async def test_a_start_refuses_what_was_written_by_hand(tenants: Tenants, value: str, said: str) -> None:
+async def test_a_start_refuses_a_volume_of_the_wrong_content_type(
+    tenants: Tenants, value: str, said: str
+) -> None:
     with pytest.raises(GuestError, match=said):
         await tenants.node.manager.starter.drive(100, "scsi1", Disk.parse(value))
 
 
-async def test_what_is_not_the_guests_is_handed_over_and_keeps_its_mode(tenants: Tenants) -> None:
+async def test_a_foreign_file_is_passed_by_descriptor_and_keeps_its_mode(tenants: Tenants) -> None:
     iso = tenants.root / "vz/template/iso/a.iso"
     iso.parent.mkdir(parents=True)
     iso.write_bytes(b"iso")
@@ -195,7 +197,7 @@ def test_a_file_that_can_not_be_opened_is_named(tmp_path: Path) -> None:
         descriptors.open_one(100, "ide2", Disk("none", {}), Drive(str(tmp_path / "none"), "raw", handed=True))
 
 
-def test_what_keeps_qemu_from_a_file_is_told_with_its_mode_and_the_remedy() -> None:
+def test_a_file_that_qemu_cannot_access_is_reported_with_its_mode_and_the_remedy() -> None:
     uid, owner = 0x70000064, os.getuid()
     with tempfile.TemporaryDirectory() as place:  # other users can't enter pytest's directories
         folder, file = Path(place), Path(place, "disk.raw")

@@ -55,7 +55,7 @@ def files(world: World, node: str) -> set[str]:
 
 @pytest.mark.parametrize("runs", [False, True])
 @pytest.mark.parametrize("waits", ["a new disk", "a cloud-init drive", "an option", "a removal"])
-async def test_what_waits_goes_along_to_another_node(world: World, waits: str, runs: bool) -> None:
+async def test_pending_changes_migrate_to_another_node(world: World, waits: str, runs: bool) -> None:
     here = world.nodes["n1"].storages.get("local")
     new = str(await here.allocate(100, 4 * MIB, "raw", "vm-100-disk-7.raw"))
     line = {
@@ -94,7 +94,7 @@ async def test_what_waits_goes_along_to_another_node(world: World, waits: str, r
 
 
 @pytest.mark.parametrize("runs", [False, True])
-async def test_a_new_size_is_noted_in_what_waits_too(world: World, runs: bool) -> None:
+async def test_a_new_size_is_recorded_in_pending_changes_too(world: World, runs: bool) -> None:
     await write(world, "scsi0: DISK,discard=on,size=8M,ssd=1", runs=runs)
     node = world.nodes["n1"]
     await Changes(node.manager, node.storages, node.unfinished).grow(100, "scsi0", "+8M", who="root@pam")
@@ -133,7 +133,9 @@ async def test_a_disk_with_a_change_that_waits_can_be_moved(
 
 
 @pytest.mark.parametrize("template", [False, True])
-async def test_a_copy_of_a_guest_that_is_off_has_what_waited(world: World, template: bool) -> None:
+async def test_a_clone_of_a_stopped_guest_has_its_pending_changes_applied(
+    world: World, template: bool
+) -> None:
     await write(world, "cores: 3\nscsi0: DISK,discard=on,size=8M", runs=False)
     node = world.nodes["n1"]
     if template:

@@ -87,7 +87,7 @@ def test_a_guest_that_the_manager_has_not_seen_yet_counts() -> None:
 
 
 @pytest.mark.parametrize("seed", range(60))
-def test_the_outlook_is_what_happens_when_the_node_fails(seed: int) -> None:
+def test_the_outlook_matches_a_real_failure_of_the_node(seed: int) -> None:
     chance = random.Random(seed)
     nodes = chance.randint(2, 6)
     names = [f"n{number}" for number in range(1, nodes + 1)]

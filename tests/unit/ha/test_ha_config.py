@@ -68,7 +68,7 @@ def test_an_edit_refuses_wrong_values(settings: dict[str, str], sentence: str) -
         HaFile.parse(RESOURCES, WRITTEN).changed("vm:100", settings)
 
 
-def test_an_edit_of_something_unknown_or_known_already_says_so() -> None:
+def test_an_edit_of_an_unknown_or_duplicate_entry_is_refused() -> None:
     file = HaFile.parse(RESOURCES, WRITTEN)
     with pytest.raises(KvorumError, match="no such entry 'vm:7'"):
         file.removed("vm:7")
@@ -100,7 +100,7 @@ resource-affinity: odd
     assert ["use positive" in str(problem) for problem in found.problems] == [True]
 
 
-def test_a_rule_needs_what_it_speaks_of() -> None:
+def test_a_rule_needs_its_resources_and_nodes() -> None:
     with pytest.raises(KvorumError, match="nodes: it is missing or empty"):
         HaFile.parse(RULES, "").added("node-affinity", "home", {"resources": "vm:100"})
 

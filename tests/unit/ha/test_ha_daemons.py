@@ -200,7 +200,7 @@ async def test_a_watchdog_that_fires_too_late_protects_no_guest(world: World, mo
         assert world.guests.starts == 0
 
 
-def test_who_else_may_hold_the_watchdog_is_named(tmp_path: Path, monkeypatch: Patch) -> None:
+def test_other_possible_holders_of_the_watchdog_are_named(tmp_path: Path, monkeypatch: Patch) -> None:
     def busy(path: str, flags: int) -> int:
         raise OSError(errno.EBUSY, "Device or resource busy")
 

@@ -109,7 +109,7 @@ def test_a_fencing_record_is_obeyed_after_a_restart_of_the_daemon() -> None:
     assert not one.lease.holds(1.0)
 
 
-def test_the_lrm_acts_only_on_what_is_acknowledged() -> None:
+def test_the_lrm_acts_only_on_acknowledged_records() -> None:
     one, two = start("n1"), start("n2")
     exchange([one, two], 1.0)
     assert not one.may_act(1.0, version=5)

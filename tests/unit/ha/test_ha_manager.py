@@ -24,7 +24,7 @@ def test_a_guest_whose_move_ended_before_its_node_died_belongs_to_the_target() -
     assert decided.status.resources["vm:1"].node == "n2"
 
 
-def test_a_guest_without_protection_starts_elsewhere_when_its_node_is_said_to_be_off() -> None:
+def test_an_unprotected_guest_starts_elsewhere_when_its_node_is_confirmed_off() -> None:
     status = ManagerStatus({"vm:1": Status(State.FENCE, "n1", "1")}, {"n1": NodeState.FENCE})
     nodes = {"n1": Node("n1", member=False, silent=True, fenced=True), "n2": Node("n2")}
     resources = {"vm:1": Resource("vm:1", node="n1")}

@@ -135,7 +135,9 @@ async def test_a_resource_is_added_changed_and_removed(api: Api, sid: str) -> No
         ({"sid": "vm:106"}, r"Replication leaves out scsi1 \(local:106/vm-106-disk-1.qcow2\)"),
     ],
 )
-async def test_what_ha_can_not_manage_is_refused(api: Api, given: dict[str, object], sentence: str) -> None:
+async def test_a_guest_that_ha_cannot_manage_is_refused(
+    api: Api, given: dict[str, object], sentence: str
+) -> None:
     with pytest.raises(KvorumError, match=sentence):
         await api("POST", "resources", **given)
     assert api.text("ha/resources.cfg") == ""
@@ -175,7 +177,7 @@ async def test_a_lost_node_is_confirmed_to_be_off_and_no_other(api: Api) -> None
     assert api.text("ha/crm_commands") == "fence-confirm n3\n"
 
 
-async def test_status_says_what_a_guest_lost_that_went_on_from_its_replica(api: Api) -> None:
+async def test_status_shows_the_data_loss_of_a_guest_that_started_from_its_replica(api: Api) -> None:
     await api("POST", "resources", sid="100")
     record = Failover(vmid=100, job="100-0", source="n2", target="n1", at=1_700_000_000.0, lost_s=12.4)
     await api.store.write(failover.path(100), msgspec.json.encode(record))
@@ -331,7 +333,7 @@ async def test_orders_wait_for_the_manager_in_their_order(api: Api) -> None:
         await api("POST", "resources/100/migrate", node="n9")
 
 
-async def test_a_move_names_those_who_come_along_and_those_in_its_way(api: Api) -> None:
+async def test_a_move_lists_dependent_and_blocking_guests(api: Api) -> None:
     await daemons(api.store)
     for sid in ("100", "101"):
         await api("POST", "resources", sid=sid)
@@ -372,7 +374,7 @@ async def test_current_status_has_the_known_rows(api: Api) -> None:
     assert (await api("GET", "status/manager_status"))["lrm_status"]["n1"]["state"] == "active"
 
 
-async def test_status_names_what_would_find_no_room_and_where_ha_does_not_run(api: Api) -> None:
+async def test_status_names_guests_without_room_and_nodes_without_ha(api: Api) -> None:
     await api("POST", "resources", sid="100")
     await daemons(api.store)
     rows = {row["id"]: row for row in await api("GET", "status/current")}

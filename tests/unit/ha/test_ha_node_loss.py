@@ -41,7 +41,7 @@ def test_each_guest_starts_elsewhere_or_stays_off_with_its_reason() -> None:
         (replace(NOW, resources={"vm:100": Resource("vm:100", Request.IGNORED)}), True, "ignored"),
     ],
 )
-def test_what_keeps_ha_from_starting_a_guest_is_named(now: Situation, quorate: bool, cause: str) -> None:
+def test_obstacles_to_an_ha_start_are_named(now: Situation, quorate: bool, cause: str) -> None:
     found = fates(now, quorate=quorate)[100]
     assert (found.target, found.cause) == ("", cause)
     assert found.sentence

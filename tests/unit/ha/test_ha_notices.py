@@ -11,7 +11,7 @@ from kvorum.store import MakeDirectory
 from kvorum.store.memory import MemoryStore
 
 
-async def test_fenced_nodes_and_failed_guests_are_told_once() -> None:
+async def test_fenced_nodes_and_failed_guests_are_reported_once() -> None:
     store, told = MemoryStore("n1"), list[Event]()
 
     async def tell(event: Event) -> None:

@@ -45,7 +45,7 @@ def test_a_master_that_is_silent_shows_when_it_last_decided() -> None:
     assert f"master n2 (old timestamp - dead?, {time.ctime(AT - 90)})" in lines(replace(FACTS, crms={}))
 
 
-def test_maintenance_disarm_and_the_scheduler_are_told() -> None:
+def test_maintenance_disarm_and_the_scheduler_are_shown() -> None:
     lrms = {"n1": LrmReport("active", Mode.MAINTENANCE, AT), "n2": LrmReport("idle", Mode.DISARM, AT)}
     record = ManagerStatus(disarm=Disarm(freeze=True, complete=True))
     shown = lines(replace(FACTS, lrms=lrms, record=record, scheduler="static"))
@@ -81,7 +81,7 @@ def test_a_guest_that_may_still_run_on_a_lost_node_waits_for_an_administrator() 
     assert row["kvorum-trouble"] == wait.sentence
 
 
-def test_a_guest_shows_what_the_master_says_that_it_waits_for() -> None:
+def test_a_guest_shows_the_masters_reason_for_waiting() -> None:
     now = int(time.time())
     record = ManagerStatus({"vm:1": Status(State.STARTED, "n3")})
     wait = Wait(Cause.RETRY, "Its move failed.", now + 60)
@@ -95,7 +95,7 @@ def test_a_guest_shows_what_the_master_says_that_it_waits_for() -> None:
     assert "kvorum-waits" not in row("n1"), "only the master's word counts"
 
 
-def test_resources_stand_in_the_order_of_their_numbers() -> None:
+def test_resources_are_sorted_by_number() -> None:
     resources = {sid: Resource(sid, node="n1") for sid in ("vm:1000", "vm:200")}
     ids = [row["id"] for row in overview(replace(FACTS, resources=resources)) if row["type"] == "service"]
     assert ids == ["service:vm:200", "service:vm:1000"]

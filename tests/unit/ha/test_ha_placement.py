@@ -68,7 +68,7 @@ def test_a_less_preferred_node_is_taken_where_a_partner_must_be_kept_away_from()
     assert board({"a": "n1"}, rules=rules).choose("new", LOST, Prefer.BEST) == "n2"
 
 
-def test_those_who_stay_together_go_where_there_is_room_for_all() -> None:
+def test_guests_that_stay_together_go_to_a_node_with_room_for_all() -> None:
     rule = ResourceAffinity("r", frozenset({"new", "b", "c"}), together=True)
     where = {"b": "n9", "c": "n9", "x": "n1", "y": "n2", "z": "n2"}
     found = board(where, rules=(rule,), sizes={"x": 8, "y": 1, "z": 1})

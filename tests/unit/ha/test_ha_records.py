@@ -31,7 +31,7 @@ def test_the_record_is_read_as_it_was_written() -> None:
     assert json.loads(text)["service_status"]["vm:100"]["cmd"] == "migrate vm:100 n2"
 
 
-def test_an_empty_record_is_read_and_a_wrong_one_refused_with_a_sentence() -> None:
+def test_an_empty_record_is_read_and_a_wrong_one_is_refused_with_a_message() -> None:
     assert parse_status("") == ManagerStatus()
     for text in ("[]", '{"service_status": {"vm:100": {}}}', '{"node_status": {"n1": "asleep"}}', "{"):
         with pytest.raises(ValueError, match=r"\w+"):

@@ -28,7 +28,7 @@ def test_overlapping_rules_that_keep_together_are_one() -> None:
     assert found.together["d"] == {"d", "e"}
 
 
-def test_what_holds_for_one_member_holds_for_all_that_run_with_it() -> None:
+def test_a_members_rule_applies_to_all_that_run_with_it() -> None:
     found = compile_rules(
         [together("x", "a b"), together("y", "c d"), apart("z", "a c"), on("n", "a", "n1")], NODES
     )

@@ -37,7 +37,7 @@ def test_an_unknown_field_is_named_and_ignored(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("content", [b"", b" \n", b"nodes: n1", b"[" * 100_000, b'{"a": "\xfc"}', b"[]"])
-def test_other_content_gives_one_sentence(tmp_path: Path, content: bytes) -> None:
+def test_other_content_gives_one_error_message(tmp_path: Path, content: bytes) -> None:
     found = simulate(tmp_path / "file", content)
     assert isinstance(found.exception, SystemExit)
     assert (found.exit_code, found.stdout, len(found.stderr.splitlines())) == (1, "", 1)

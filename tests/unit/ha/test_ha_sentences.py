@@ -10,7 +10,7 @@ from kvorum.ha.model import Event
 from kvorum.ha.sentences import sentence
 
 
-def test_every_event_has_a_sentence_that_needs_only_its_facts() -> None:
+def test_every_event_has_a_message_that_needs_only_its_fields() -> None:
     names = ("balance.py", "manager.py", "round.py", "transitions.py")
     modules = [(Path(ha.__path__[0]) / name).read_text() for name in names]
     told = re.findall(r'\.say\("([a-z_]+)"((?:[^()]|\([^()]*\))*)\)', "\n".join(modules))

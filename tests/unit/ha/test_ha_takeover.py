@@ -37,7 +37,7 @@ async def taken_over(lock: str) -> list[Operation]:
 
 
 @pytest.mark.parametrize("lock", ["", "snapshot", "rollback", "suspending", "suspended"])
-async def test_what_the_new_node_settles_itself_stays_locked(lock: str) -> None:
+async def test_a_lock_that_the_new_node_recovers_itself_is_kept(lock: str) -> None:
     assert await taken_over(lock) == [Rename(FROM, TO)]
 
 
@@ -66,7 +66,7 @@ async def test_an_old_replica_on_the_guests_own_node_does_not_count() -> None:
     assert ReplicaFacts(store).copies(100, file) == {}
 
 
-async def test_the_manager_writes_a_takeover_from_a_replica_and_says_what_is_lost(tmp_path: Path) -> None:
+async def test_the_manager_writes_a_takeover_from_a_replica_and_reports_the_data_loss(tmp_path: Path) -> None:
     store = MemoryStore("n2")
     text = "memory: 64\nscsi0: local:100/vm-100-disk-0.qcow2,size=1G\n"
     await store.write(FROM, text)

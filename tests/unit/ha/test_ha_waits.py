@@ -55,7 +55,7 @@ def decided(status: Status, n1: Node, state: NodeState = NodeState.ONLINE) -> De
         (Status(State.ERROR, "n1"), Node("n1"), NodeState.ONLINE, Cause.ERROR),
     ],
 )
-def test_a_resource_waits_for(status: Status, n1: Node, state: NodeState, cause: Cause) -> None:
+def test_a_waiting_resource_has_its_reason(status: Status, n1: Node, state: NodeState, cause: Cause) -> None:
     assert decided(status, n1, state).waiting["vm:1"].cause is cause
 
 

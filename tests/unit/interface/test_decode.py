@@ -63,7 +63,7 @@ def test_a_list_format_splits_and_an_array_repeats_its_key() -> None:
         (("target-node", "much-too-long"), "8 characters"),
     ],
 )
-def test_each_wrong_parameter_is_named_with_a_sentence(pair: tuple[str, str], sentence: str) -> None:
+def test_each_wrong_parameter_is_named_with_a_message(pair: tuple[str, str], sentence: str) -> None:
     found = errors(pair)
     assert list(found) == [pair[0]]
     assert sentence in found[pair[0]]
@@ -96,11 +96,11 @@ def test_a_number_is_finite(text: str) -> None:
         Decoder(Rated).decode({}, [("rate", text)])
 
 
-def test_all_wrong_parameters_are_told_at_once() -> None:
+def test_all_wrong_parameters_are_reported_at_once() -> None:
     assert set(errors(("cores", "x"), ("bogus", "1"))) == {"cores", "bogus"}
 
 
-def test_a_missing_parameter_is_told() -> None:
+def test_a_missing_parameter_is_reported() -> None:
     with pytest.raises(ParameterError) as caught:
         decoder.decode({"node": "n1"})
     assert caught.value.errors == {"vmid": "property is missing and it is not optional"}

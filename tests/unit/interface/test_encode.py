@@ -52,7 +52,7 @@ def test_a_page_shows_the_whole_length_beside_data() -> None:
     assert success(Page([1, 2], 7)) == {"data": [1, 2], "total": 7}
 
 
-def test_what_has_no_json_form_is_an_error() -> None:
+def test_a_value_without_a_json_form_is_an_error() -> None:
     with pytest.raises(TypeError, match="object has no JSON form"):
         plain({"a": object()})
 

@@ -183,7 +183,7 @@ def test_each_kind_of_loss_is_named_once(change: Callable[[Interfaces], None]) -
     assert len(list(lacking(released, changed))) == 1
 
 
-def test_what_is_new_is_no_loss() -> None:
+def test_additions_are_not_reported_as_losses() -> None:
     now = present()
     grown = copy.deepcopy(now)
     grown["methods"]["GET /new"] = {"parameters": {}, "result": {}}

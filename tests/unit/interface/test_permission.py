@@ -50,7 +50,7 @@ def lacks(
     return str(caught.value)
 
 
-def test_nobody_may_only_what_asks_for_no_login() -> None:
+def test_anonymous_callers_may_use_only_methods_without_login() -> None:
     authorise(Anyone(), None, TABLE, {})
     for requirement in (LoggedIn(), RootOnly(), NodeOnly(), Privilege("/", "Sys.Audit")):
         with pytest.raises(AuthenticationError, match="No ticket"):
@@ -73,13 +73,13 @@ def test_another_or_a_strange_value_grants_nothing(value: str) -> None:
     lacks(Privilege("/vms/{vmid}", "VM.Audit"), USER, {"other": value})
 
 
-def test_root_only_means_root_in_person() -> None:
+def test_root_only_admits_only_root_itself() -> None:
     authorise(RootOnly(), ROOT, TABLE, {})
     for identity in (USER, TOKEN, NODE):
         lacks(RootOnly(), identity)
 
 
-def test_a_node_may_what_is_for_nodes_and_nothing_else() -> None:
+def test_a_node_may_call_only_the_methods_for_nodes() -> None:
     authorise(NodeOnly(), NODE, TABLE, {})
     lacks(NodeOnly(), ROOT)
     lacks(LoggedIn(), NODE)
@@ -113,7 +113,7 @@ def test_pools_may_lie_in_pools_and_nothing_else_has_slashes() -> None:
     lacks(Privilege("/vms/{vmid}", "VM.Audit"), USER, {"vmid": "a/b"}, table)
 
 
-def test_one_is_oneself_and_not_ones_token_or_another() -> None:
+def test_self_means_the_user_and_not_its_token_or_another_user() -> None:
     authorise(OwnUser(), USER, TABLE, {"userid": "joe@pve"})
     lacks(OwnUser(), USER, {"userid": "ann@pve"})
     lacks(OwnUser(), USER, {})
@@ -129,7 +129,7 @@ def test_a_realms_privilege_is_asked_for_where_the_named_user_is() -> None:
         lacks(requirement, USER, values, table)
 
 
-def test_a_user_is_looked_after_by_its_group_or_as_a_whole() -> None:
+def test_a_user_is_managed_through_its_group_or_globally() -> None:
     group = Table(("joe@pve", "/access/groups/sales", "User.Modify"))
     whole = Table(("joe@pve", "/access/groups", "User.Modify"))
     requirement = UserPrivilege("Sys.Audit", "User.Modify")
@@ -139,7 +139,7 @@ def test_a_user_is_looked_after_by_its_group_or_as_a_whole() -> None:
         lacks(requirement, USER, {"userid": user}, group)
 
 
-def test_groups_that_are_given_must_all_be_the_callers_to_look_after() -> None:
+def test_the_caller_must_manage_all_given_groups() -> None:
     group = Table(("joe@pve", "/access/groups/sales", "User.Modify"))
     create = UserPrivilege("User.Modify", groups=GroupsGiven.CREATE)
     update = UserPrivilege("User.Modify", groups=GroupsGiven.UPDATE)
@@ -152,7 +152,7 @@ def test_groups_that_are_given_must_all_be_the_callers_to_look_after() -> None:
     lacks(update, USER, {"userid": "joe@pve", "groups": "sales"}, group)
 
 
-def test_rights_are_given_by_who_may_change_or_allocate_what_lies_there() -> None:
+def test_granting_rights_needs_modify_or_allocate_on_the_path() -> None:
     table = Table(
         ("joe@pve", "/vms/100", "VM.Allocate"),
         ("joe@pve", "/nodes/n1", "Permissions.Modify"),

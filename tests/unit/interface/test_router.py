@@ -72,7 +72,7 @@ def test_directories_list_their_children() -> None:
 @pytest.mark.parametrize(
     ("verb", "path"), [("GET", "/x"), ("POST", "/version"), ("GET", "/version/x"), ("GET", "/nodes/n1/x")]
 )
-def test_what_is_not_declared_is_not_implemented(verb: str, path: str) -> None:
+def test_an_undeclared_method_is_not_implemented(verb: str, path: str) -> None:
     with pytest.raises(NotImplementedHere) as caught:
         router.match(verb, path)
     assert str(caught.value) == f"Method '{verb} {path}' not implemented"

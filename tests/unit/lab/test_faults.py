@@ -39,13 +39,13 @@ def test_one_way_cuts_one_way():
         ("n1|n2", 2),
     ],
 )
-def test_what_is_no_partition_is_refused_with_a_sentence(text, link):
+def test_an_invalid_partition_is_refused_with_a_message(text, link):
     with pytest.raises(ValueError, match=r"is not a partition|no link"):
         faults.parse_partition(text, NAMES, link)
 
 
 @given(st.text(alphabet="n123|>, p", max_size=20))
-def test_any_text_is_a_partition_or_a_sentence(text):
+def test_any_text_gives_a_partition_or_an_error_message(text):
     try:
         cut = faults.parse_partition(text, NAMES)
     except ValueError as error:
@@ -91,7 +91,7 @@ def test_no_faults_make_no_rule():
     assert "drop" not in faults.ruleset(faults.Faults(), MACHINES)
 
 
-def test_faults_are_told_as_sentences():
+def test_faults_are_described_in_sentences():
     both = (
         faults.Faults()
         .and_partitions(faults.parse_partition("n1>n2", NAMES, 1))
@@ -100,7 +100,7 @@ def test_faults_are_told_as_sentences():
     assert both.sentences() == ["nothing passes from n1 to n2 on link 1", "5 % of all frames are lost"]
 
 
-def test_a_loss_of_all_needs_no_dice_which_nft_would_refuse():
+def test_total_loss_uses_no_random_rule_which_nft_would_refuse():
     text = faults.ruleset(faults.Faults().with_loss(faults.parse_loss(100)), MACHINES)
     assert "numgen" not in text
     assert '"n3-2" } drop' in text or '"p1-1" } drop' in text

@@ -30,13 +30,13 @@ async def node(root: Path, answer: accelerator.Accelerator, monkeypatch: pytest.
 HANGS = accelerator.Accelerator("tcg", "KVM could not start a guest in 64-bit mode within 3 s")
 
 
-def test_while_nobody_has_found_it_out_machines_get_the_device(place: Path, tmp_path: Path) -> None:
+def test_machines_get_the_kvm_device_until_a_probe_has_run(place: Path, tmp_path: Path) -> None:
     assert kvm.runs_guests()
     kvm.note(tmp_path)
     assert kvm.runs_guests() and not place.exists()
 
 
-async def test_what_a_node_found_holds_until_the_host_boots_again(
+async def test_a_nodes_probe_result_holds_until_the_host_reboots(
     place: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     kvm.note(await node(tmp_path / "n1", HANGS, monkeypatch))

@@ -39,7 +39,7 @@ def test_all_words_after_the_machine_reach_the_program(tmp_path, monkeypatch, wo
     assert given == [words, words]
 
 
-def test_an_impossible_lab_is_one_sentence(tmp_path):
+def test_an_impossible_lab_gives_one_error_message(tmp_path):
     done = run(tmp_path, "up", "--nodes", "99")
     assert done.exit_code == 1
     assert "99 nodes" in done.output

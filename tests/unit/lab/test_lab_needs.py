@@ -42,7 +42,7 @@ def test_a_good_host_lacks_nothing():
         (replace(GOOD, cgroup_kill=False), "5.14"),
     ],
 )
-def test_each_lack_is_one_sentence_with_the_way_out(host, word):
+def test_each_missing_requirement_gives_one_message_with_the_remedy(host, word):
     told = needs.missing(host)
     assert told is not None
     assert word in told

@@ -176,7 +176,7 @@ def test_a_full_disk_takes_nothing_more_until_something_is_removed():
     assert disk.free == disk.capacity
 
 
-def test_a_cut_gives_back_the_room_of_what_was_not_synced(box):
+def test_a_cut_frees_the_space_of_unsynced_data(box):
     ballast = box.disk.add(ROOT, "ballast", FILE)
     box.disk.write(ballast, 0, bytes(1000))
     box.cut()
@@ -185,7 +185,7 @@ def test_a_cut_gives_back_the_room_of_what_was_not_synced(box):
 
 @settings(max_examples=150, deadline=None)
 @given(STEPS)
-def test_after_a_cut_a_file_is_exactly_what_it_was_at_its_last_sync(tmp_path_factory, steps):
+def test_after_a_cut_a_file_has_exactly_its_last_synced_content(tmp_path_factory, steps):
     box = Box(tmp_path_factory.mktemp("disk"))
     a = box.disk.add(ROOT, "a", FILE)
     box.sync(a)

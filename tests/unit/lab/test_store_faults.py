@@ -140,7 +140,7 @@ class Boots:
         raise LabError(f"{node} can't be cut")
 
 
-def test_a_slow_boot_keeps_nobody_else_waiting_and_what_fails_is_told():
+def test_a_slow_boot_blocks_no_other_step_and_failures_are_reported():
     after = []
     done = carry_out(
         Boots(), [Step(0, "power", "n1"), Step(0, "freeze", "n2"), Step(0, "cut", "n3")], after.append

@@ -40,7 +40,7 @@ HERE = holding("chaos/own/a")
         ([], HERE, "nobody wrote it"),
     ],
 )  # fmt: skip
-def test_a_file_of_its_own_is_as_its_writer_was_told(asked, held, found) -> None:
+def test_a_private_file_matches_the_answer_to_its_writer(asked, held, found) -> None:
     assert_found(judge(asked, held).findings, found)
 
 
@@ -57,7 +57,7 @@ def test_a_file_of_its_own_is_as_its_writer_was_told(asked, held, found) -> None
         ("done", ("chaos/own/a", "chaos/own/a.tmp"), "under both its names"),
     ],
 )  # fmt: skip
-def test_a_renamed_file_is_at_the_place_that_was_told(outcome, there, found) -> None:
+def test_a_renamed_file_is_at_the_acknowledged_place(outcome, there, found) -> None:
     asked = [own(path="chaos/own/a.tmp"), renamed(outcome)]
     assert_found(judge(asked, holding(*there)).findings, found)
 
@@ -98,7 +98,7 @@ def test_a_shared_file_must_be_linearizable() -> None:
     assert_found(judge(asked, holding(shared="c")).findings, "not linearizable")
 
 
-def test_nodes_and_both_faces_of_each_must_agree() -> None:
+def test_all_nodes_and_both_interfaces_of_each_must_agree() -> None:
     whole = Held({"chaos/own/a": "sha"}, {"chaos/own/a": ("sha", 7), "user.cfg": ("x", 1)})
     assert disagreements({"n1": whole, "n2": whole}) == []
     stale = Held({"chaos/own/a": "old"}, whole.stored)
@@ -107,7 +107,7 @@ def test_nodes_and_both_faces_of_each_must_agree() -> None:
     assert_found(disagreements({"n1": whole, "n2": behind}), "'user.cfg' is ('x', 1) on n1, ('x', 2) on n2")
 
 
-def test_writers_lines_become_operations_and_a_second_answer_is_told() -> None:
+def test_writers_lines_become_operations_and_a_second_answer_is_reported() -> None:
     asked = json.dumps({"id": "a", "kind": "own", "path": "p", "sha": "s", "start": 1.0})
     answer = json.dumps({"id": "a", "end": 2.0, "outcome": "done", "version": 3, "text": ""})
     assert operations([asked]) == ([Operation("a", "own", "p", "s", 1.0)], [])

@@ -33,7 +33,7 @@ def test_half_a_line_is_no_count() -> None:
     assert counts([Chunk(0, b"count 1\r\nXcount 2\r\n")]) == [1]
 
 
-def test_what_is_lost_doubled_or_out_of_order_is_told() -> None:
+def test_lost_duplicated_and_reordered_data_is_reported() -> None:
     whole = audit([3, 4, 5])
     assert whole.whole and (whole.first, whole.last) == (3, 5)
     found = audit([1, 2, 4, 4, 7, 6])

@@ -34,7 +34,7 @@ def test_an_unbroken_sequence_has_no_gaps_however_often_it_went_round(first: int
     assert found.missing == found.astray == ()
 
 
-def test_a_lost_write_is_a_gap_and_what_stood_there_before_does_not_hide_it() -> None:
+def test_a_lost_write_is_a_gap_even_if_older_data_is_in_its_place() -> None:
     lost_early = ring.read_sequence(written([1, 2, 4, 5]))
     lost_late = ring.read_sequence(written([n for n in range(1, 40) if n != 35]))
     assert lost_early is not None and lost_early.missing == (3,)
@@ -49,7 +49,7 @@ def test_a_write_in_the_wrong_sector_is_named() -> None:
     assert (found.last, found.astray) == (1, (2,))
 
 
-def test_nothing_is_found_in_nothing() -> None:
+def test_an_empty_disk_has_no_findings() -> None:
     assert ring.read_sequence(bytes(8192)) is None
     assert ring.read_sequence(b"") is None
 

@@ -32,7 +32,7 @@ def pair() -> Pair:
     return make_node(make_authority(NOW), "n1", "www.example", ["192.0.2.5"], NOW)
 
 
-async def test_the_clusters_and_the_nodes_certificates_are_told(ctx: Context) -> None:
+async def test_the_clusters_and_the_nodes_certificates_are_listed(ctx: Context) -> None:
     authority, node = await certificates.info(ctx, NodePath(node="n1"))
     assert (authority["filename"], node["filename"]) == ("pve-root-ca.pem", "pve-ssl.pem")
     assert node["fingerprint"] == node_fingerprint(ctx.store, "n1")
@@ -61,7 +61,7 @@ async def test_a_page_gets_its_own_certificate_and_loses_it_again(ctx: Context) 
     ("certificate", "key", "parameter"),
     [("nonsense", None, "certificates"), (None, "nonsense", "key"), (None, "other", "key")],
 )
-async def test_what_does_not_fit_is_refused_by_name(
+async def test_an_unsuitable_certificate_or_key_is_refused_by_name(
     ctx: Context, certificate: str | None, key: str | None, parameter: str
 ) -> None:
     own = pair()

@@ -73,7 +73,7 @@ def test_a_wrong_option_is_refused(wrong: dict[str, str]) -> None:
         Options(**wrong)  # type: ignore[arg-type]
 
 
-async def test_without_the_right_to_audit_only_what_every_page_needs_is_told() -> None:
+async def test_without_the_right_to_audit_only_the_options_for_the_page_are_shown() -> None:
     ctx = context(None, "/ Nothing")
     await ctx.store.write("datacenter.cfg", "keyboard: de\nmax_workers: 4\n")
     assert await datacenter.read_options(ctx, NoParameters()) == {"keyboard": "de"}
@@ -90,7 +90,7 @@ async def test_the_next_id_comes_from_the_range_that_the_admin_chose() -> None:
         await index.cluster_nextid(ctx, NextId(vmid=None))
 
 
-async def test_jobs_are_listed_as_their_file_says() -> None:
+async def test_jobs_are_listed_from_their_file() -> None:
     ctx = context()
     await ctx.store.write("replication.cfg", "local: 100-0\n\ttarget n2\n\tdisable\n")
     await ctx.store.write(config_path("n1", 100), "")
@@ -130,7 +130,7 @@ def test_a_magic_packet_is_the_address_sixteen_times() -> None:
     ) == WakeRequest("02:00:5e:00:53:01", "vmbr0", "192.0.2.255")
 
 
-async def test_waking_says_what_is_missing(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_wake_on_lan_reports_missing_settings(monkeypatch: pytest.MonkeyPatch) -> None:
     ctx, sent = context(), []
     with pytest.raises(ParameterError, match="it is already on"):
         await status.wakeonlan(ctx, NodePath(node="n1"))

@@ -70,14 +70,14 @@ from kvorum.store.memory import MemoryStore
         ("nodes/n1/qemu-server/100.conf", "rubbish\n", []),
     ],
 )
-def test_what_is_wrong_is_named_with_its_line(path: str, text: str, sentences: list[str]) -> None:
+def test_an_error_is_named_with_its_line(path: str, text: str, sentences: list[str]) -> None:
     found = edited_files.problems(path, text)
     assert len(found) == len(sentences)
     for one, expected in zip(found, sentences, strict=True):
         assert one.startswith(expected)
 
 
-async def test_it_is_told_once_when_it_is_written(caplog: pytest.LogCaptureFixture) -> None:
+async def test_an_error_is_reported_once_when_it_is_written(caplog: pytest.LogCaptureFixture) -> None:
     store = MemoryStore("n1")
     await store.write("datacenter.cfg", "old rubbish\n")
     told: asyncio.Queue[str] = asyncio.Queue()

@@ -39,7 +39,7 @@ def fill(databases: Databases, name: str = "100", count: int = 10) -> None:
         databases.update(GUEST, name, at, {"cpu": 0.5, "maxcpu": 2, "netin": 6000 * number})
 
 
-def test_what_was_recorded_is_read_back_and_counters_become_rates(databases: Databases) -> None:
+def test_recorded_values_are_read_back_and_counters_become_rates(databases: Databases) -> None:
     fill(databases)
     rows = databases.rows(GUEST, "100", "hour", "AVERAGE")
     assert len(rows) == TIMEFRAMES["hour"].rows
@@ -67,13 +67,13 @@ def test_every_timeframe_of_every_kind_answers_in_its_own_steps(
         assert step == {frame.resolution_s}, name
 
 
-def test_only_some_columns_where_only_they_are_asked(databases: Databases) -> None:
+def test_only_the_requested_columns_are_returned(databases: Databases) -> None:
     fill(databases)
     rows = databases.rows(GUEST, "100", "hour", "MAX", ["cpu"])
     assert {key for row in rows for key in row} == {"time", "cpu"}
 
 
-def test_a_reboot_leaves_what_was_saved(databases: Databases, tmp_path: Path) -> None:
+def test_saved_data_survives_a_reboot(databases: Databases, tmp_path: Path) -> None:
     fill(databases)
     databases.save()
     after = Databases(tmp_path / "run-after-reboot", tmp_path / "kept")
@@ -81,7 +81,7 @@ def test_a_reboot_leaves_what_was_saved(databases: Databases, tmp_path: Path) ->
     assert after.rows(GUEST, "100", "hour", "AVERAGE") == databases.rows(GUEST, "100", "hour", "AVERAGE")
 
 
-def test_what_is_in_memory_counts_more_than_what_was_saved(databases: Databases) -> None:
+def test_data_in_memory_overrides_saved_data(databases: Databases) -> None:
     fill(databases)
     databases.save()
     now = int(time.time()) // 60 * 60 + 60
@@ -101,7 +101,7 @@ def test_new_columns_are_added_and_the_past_is_kept(databases: Databases, tmp_pa
     assert sum(row.get("cpu") == pytest.approx(0.25) for row in rows) >= 8
 
 
-def test_a_file_that_is_no_database_is_made_anew(databases: Databases) -> None:
+def test_an_invalid_database_file_is_recreated(databases: Databases) -> None:
     file = databases.file(GUEST, "100")
     file.parent.mkdir(parents=True)
     file.write_text("nonsense")
@@ -144,7 +144,7 @@ def test_no_history_is_no_rows(databases: Databases) -> None:
     assert databases.rows(GUEST, "999", "hour", "AVERAGE") == []
 
 
-async def test_the_recorder_keeps_and_tells_node_guests_and_storages(tmp_path: Path) -> None:
+async def test_the_recorder_stores_and_returns_node_guests_and_storages(tmp_path: Path) -> None:
     store = MemoryStore("n1")
     guest = GuestRecord(vmid=100, name="web", status="running", cpus=2, cpu=0.5, mem=7, maxmem=8)
     await store.publish(GUESTS, msgspec.msgpack.encode([guest]))
@@ -180,7 +180,7 @@ def test_a_stopped_guest_uses_nothing_and_that_is_unknown() -> None:
     assert line("s", "100", 5, sample, ("cpu", "maxmem")) == "s/100:5:U:8"
 
 
-def test_pressure_is_read_where_the_kernel_tells_it(tmp_path: Path) -> None:
+def test_pressure_is_read_if_the_kernel_provides_it(tmp_path: Path) -> None:
     (tmp_path / "io").write_text(
         "some avg10=1.50 avg60=0 avg300=0 total=1\nfull avg10=0.25 avg60=0 avg300=0 total=1\n"
     )

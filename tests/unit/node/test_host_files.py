@@ -65,7 +65,7 @@ async def test_hosts_are_replaced_only_if_nobody_else_did(ctx: Context, tmp_path
         await files.set_hosts(ctx, Hosts(node="n1", data="b", digest=str(shown["digest"])))
 
 
-async def test_the_time_zone_is_told_and_set(ctx: Context, tmp_path: Path) -> None:
+async def test_the_time_zone_is_shown_and_set(ctx: Context, tmp_path: Path) -> None:
     assert (await files.read_time(ctx, NODE))["timezone"] == "UTC"
     (tmp_path / "timezone").write_text("UTC\n")
     await files.set_time(ctx, TimeZone(node="n1", timezone="Asia/Kolkata"))
@@ -76,13 +76,13 @@ async def test_the_time_zone_is_told_and_set(ctx: Context, tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("name", ["Europe/Nowhere", "../../etc/passwd", "/etc/passwd", "", "zone.tab"])
-async def test_a_time_zone_that_is_none_is_refused(ctx: Context, tmp_path: Path, name: str) -> None:
+async def test_an_unknown_time_zone_is_refused(ctx: Context, tmp_path: Path, name: str) -> None:
     with pytest.raises(ParameterError, match="is not a time zone"):
         await files.set_time(ctx, TimeZone(node="n1", timezone=name))
     assert not (tmp_path / "localtime").exists()
 
 
-def test_what_can_not_be_written_says_so_and_leaves_nothing(tmp_path: Path) -> None:
+def test_a_failed_write_is_reported_and_leaves_nothing(tmp_path: Path) -> None:
     (tmp_path / "hosts").mkdir()
     with pytest.raises(KvorumError, match="can't write /etc/hosts"):
         HostFiles(tmp_path).set_hosts("x")

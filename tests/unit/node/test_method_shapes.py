@@ -128,7 +128,7 @@ def test_the_permission_is_the_known_one(method: Method) -> None:
 
 
 @pytest.mark.parametrize("method", OURS, ids=name)
-def test_it_is_carried_out_where_the_known_one_is(method: Method) -> None:
+def test_a_method_runs_on_the_same_node_as_in_the_known_api(method: Method) -> None:
     if KNOWN[method.verb, method.path]["node"]:
         assert method.where is Where.NODE
     elif (method.verb, method.path) in ELSEWHERE:

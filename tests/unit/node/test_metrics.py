@@ -30,7 +30,7 @@ def samples(shown: str) -> dict[tuple[str, tuple[str, ...]], float]:
     }
 
 
-def test_a_node_tells_its_own_and_the_quorum_in_a_form_that_parses() -> None:
+def test_a_node_exports_its_own_metrics_and_the_quorum_in_a_valid_format() -> None:
     guest = GuestRecord(vmid=100, name='we"b\n', status="running", cpus=2, cpu=0.5, diskread=7)
     moved = GuestRecord(vmid=101, name="moved", status="running")
     snapshot = Snapshot(
@@ -51,7 +51,7 @@ def test_a_node_tells_its_own_and_the_quorum_in_a_form_that_parses() -> None:
     assert not any("101" in labels for _, labels in found), "the node it moved to speaks for it"
 
 
-def test_a_node_that_has_published_nothing_still_tells_the_quorum() -> None:
+def test_a_node_that_has_published_nothing_still_exports_the_quorum() -> None:
     found = samples(text(Snapshot(Membership(None, MEMBERS[:1], False, 1), {}, {}, {}), "n1"))
     assert found["kvorum_quorate", ()] == 0
     assert not any(name.startswith("kvorum_node_") for name, _ in found)
@@ -64,7 +64,7 @@ class BesideOthers(MemoryStore):
         return {**super().published(key), "n2": b"\xc1 no message of ours"}
 
 
-async def test_a_node_tells_its_own_guests_whatever_the_others_say() -> None:
+async def test_a_node_exports_its_own_guests_whatever_the_others_publish() -> None:
     store = BesideOthers("n1", Membership("lab", MEMBERS, quorate=True, version=1))
     await store.write("nodes/n1/qemu-server/100.conf", "name: web\n")
     await store.publish(record.KEY, msgspec.msgpack.encode(RECORD))

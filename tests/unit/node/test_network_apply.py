@@ -80,14 +80,14 @@ async def test_a_node_that_is_cut_off_has_the_old_configuration_again_by_itself(
     assert (world.found(), world.loaded) == (TAKEN_BACK, [NEW, OLD])
 
 
-async def test_who_asked_over_the_network_and_is_not_heard_again_gets_the_old_one(world: World) -> None:
+async def test_a_remote_caller_that_does_not_confirm_gets_the_old_configuration(world: World) -> None:
     with pytest.raises(KvorumError, match="no request from the client"):
         await world.change.apply(NEW, Lines(), remote=True, confirm_s=0.2)
     assert (world.found(), world.loaded) == (TAKEN_BACK, [NEW, OLD])
     assert not world.change.hear(), "nobody waits any more"
 
 
-async def test_who_was_heard_before_the_new_configuration_was_there_does_not_count(
+async def test_a_call_before_the_new_configuration_does_not_confirm_it(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def early(command: str, log: object, names: object = ()) -> None:
@@ -99,7 +99,7 @@ async def test_who_was_heard_before_the_new_configuration_was_there_does_not_cou
         await world.change.apply(NEW, Lines(), remote=True, confirm_s=0.2)
 
 
-async def test_a_call_of_who_asked_keeps_the_new_file(world: World) -> None:
+async def test_a_call_from_the_requester_keeps_the_new_file(world: World) -> None:
     task = asyncio.create_task(world.change.apply(NEW, Lines(), remote=True, confirm_s=0.2))
     async with asyncio.timeout(5):
         while not world.change.hear():
@@ -140,7 +140,7 @@ async def test_a_stopped_task_brings_the_old_configuration_back(world: World) ->
     assert (world.found(), world.loaded) == (TAKEN_BACK, [NEW, OLD])
 
 
-async def test_what_is_edited_while_it_is_applied_goes_on_waiting(world: World) -> None:
+async def test_edits_during_an_apply_stay_pending(world: World) -> None:
     async def edit() -> Reachability:
         world.files.write("network/interfaces.new", "# newer\n")
         return Reachability()
@@ -241,7 +241,7 @@ async def test_an_interface_that_ifreload_could_not_set_up_is_named(ifreload: Ca
     assert network_apply.LOCKS.is_dir(), "ifreload needs it for its lock"
 
 
-async def test_what_it_says_of_the_node_as_a_whole_is_a_warning(ifreload: Callable[[str], str]) -> None:
+async def test_ifreloads_messages_about_the_whole_node_are_warnings(ifreload: Callable[[str], str]) -> None:
     log = Lines()
     command = ifreload("echo \"error: [Errno 2] No such file: '/etc/iproute2/rt_tables.d/x'\"; exit 1")
     await network_apply._run(command, log, ["vmbr0"])

@@ -80,7 +80,7 @@ def test_lists_have_one_separator(between: str) -> None:
     assert (row["bridge_ports"], row["bridge_vids"]) == ("eno1 eno2", "2 7-9")
 
 
-def test_the_tag_and_the_device_of_a_vlan_may_stand_in_its_name() -> None:
+def test_the_tag_and_the_device_of_a_vlan_may_be_in_its_name() -> None:
     text = "iface eno1.50 inet manual\niface vlan20 inet manual\n\tvlan-raw-device eno1\n"
     rows = configured_rows(Interfaces.parse(text))
     assert [(row["vlan-id"], row["vlan-raw-device"]) for row in rows.values()] == [(50, "eno1"), (20, "eno1")]

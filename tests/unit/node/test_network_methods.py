@@ -60,7 +60,7 @@ async def shown(ctx: Context) -> tuple[dict[str, Any], Page[dict[str, object]]]:
     return {str(row["iface"]): row for row in page.rows}, page
 
 
-async def test_what_is_configured_is_shown_with_its_unknown_options(ctx: Context) -> None:
+async def test_interfaces_are_shown_with_their_unknown_options(ctx: Context) -> None:
     rows, page = await shown(ctx)
     bridge = rows["vmbr0"]
     assert (bridge["type"], bridge["bridge_ports"], bridge["autostart"]) == ("bridge", "eno1", True)
@@ -93,7 +93,7 @@ async def test_a_new_bridge_waits_and_the_difference_is_shown(ctx: Context, file
         await network.create(ctx, Interface(node="n1", iface="vmbr1", type="bridge"))
 
 
-async def test_a_change_keeps_what_it_does_not_mean(ctx: Context, file: Path) -> None:
+async def test_a_change_keeps_unrelated_settings(ctx: Context, file: Path) -> None:
     change = ChangedInterface(node="n1", iface="vmbr0", type="bridge", mtu=9000, bridge_vlan_aware=True)
     await network.update(ctx, change)
     wanted = [*TEXT.splitlines(), "\tbridge-vlan-aware yes", "\tmtu 9000"]
@@ -134,7 +134,7 @@ async def test_ipv6_has_a_stanza_of_its_own_and_goes_with_its_address(ctx: Conte
         ({"bridge_ports": "$(reboot)"}, "is not the name of an interface"),
     ],
 )
-async def test_what_can_not_work_is_refused_and_nothing_is_written(
+async def test_an_invalid_change_is_refused_and_nothing_is_written(
     ctx: Context, file: Path, settings: dict[str, str], sentence: str
 ) -> None:
     wanted = Interface(node="n1", iface="vmbr1", type="bridge", **settings)  # type: ignore[arg-type]
@@ -143,7 +143,7 @@ async def test_what_can_not_work_is_refused_and_nothing_is_written(
     assert not file.with_name("interfaces.new").exists()
 
 
-async def test_what_is_pending_is_taken_back(ctx: Context, file: Path) -> None:
+async def test_pending_changes_are_reverted(ctx: Context, file: Path) -> None:
     await network.delete(ctx, InterfacePath(node="n1", iface="vmbr0"))
     assert "vmbr0" not in (await shown(ctx))[0]
     await network.revert(ctx, NodePath(node="n1"))
@@ -161,7 +161,7 @@ async def test_a_change_between_the_click_and_the_task_is_noticed(ctx: Context, 
         await work.run(Lines())
 
 
-async def test_who_asked_over_the_network_is_heard_by_asking_for_the_task_and_by_confirming(
+async def test_a_remote_caller_confirms_by_polling_the_task_or_explicitly(
     ctx: Context, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     heard: list[str] = []

@@ -33,7 +33,7 @@ def test_other_nodes_must_answer_without_a_break_until_corosync_would_have_notic
         (Reachability(), "no answer from n2, n3, no quorum, no answer from the default gateway"),
     ],
 )
-def test_what_stays_silent_brings_the_old_configuration_back(now: Reachability, sentence: str) -> None:
+def test_a_host_that_stays_silent_causes_a_rollback(now: Reachability, sentence: str) -> None:
     trial = Trial(AMONG, remote=False).look(now, CONFIRM_S - 1)
     assert trial.verdict is Verdict.WAIT
     trial = trial.look(now, CONFIRM_S)
@@ -41,7 +41,7 @@ def test_what_stays_silent_brings_the_old_configuration_back(now: Reachability, 
     assert trial.why == f"the node was not reachable again within 60 s: {sentence}"
 
 
-def test_who_asked_over_the_network_must_be_heard_from() -> None:
+def test_a_remote_caller_must_confirm() -> None:
     trial = Trial(ALONE, remote=True).look(ALONE, 1)
     assert (trial.verdict, trial.why) == (Verdict.WAIT, "no request from the client that made the change")
     assert trial.look(ALONE, CONFIRM_S).verdict is Verdict.BACK
@@ -52,14 +52,14 @@ def test_who_asked_over_the_network_must_be_heard_from() -> None:
     )
 
 
-def test_what_was_silent_before_is_not_asked_of_the_new_configuration() -> None:
+def test_a_host_that_was_silent_before_need_not_answer() -> None:
     assert Trial(Reachability(gateway=False), remote=False).look(ALONE, 0).verdict is Verdict.KEEP
     one_off = Reachability(frozenset({"n2"}), quorate=False)
     trial = Trial(one_off, remote=False).look(one_off, 0).look(one_off, SETTLE_S)
     assert trial.verdict is Verdict.KEEP
 
 
-def test_with_nobody_to_tell_it_is_kept_and_says_so() -> None:
+def test_with_no_host_to_check_the_change_is_kept_and_that_is_reported() -> None:
     assert "no other node, gateway or client" in Trial(ALONE, remote=False).look(ALONE, 0).why
 
 

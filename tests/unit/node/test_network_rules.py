@@ -124,7 +124,9 @@ def made(name: str, **given: object) -> None:
         ),
     ],
 )
-def test_what_can_not_work_is_refused(name: str, given: dict[str, object], key: str, sentence: str) -> None:
+def test_an_invalid_interface_is_refused(
+    name: str, given: dict[str, object], key: str, sentence: str
+) -> None:
     with pytest.raises(ParameterError) as refused:
         made(name, **given)
     assert list(refused.value.errors) == [key]
@@ -147,11 +149,11 @@ def test_what_can_not_work_is_refused(name: str, given: dict[str, object], key: 
         ("vmbr0", {"type": "bridge", "cidr6": "2001:db8::5/64", "gateway6": "fe80::1"}),
     ],
 )  # fmt: skip
-def test_what_works_is_taken(name: str, given: dict[str, object]) -> None:
+def test_a_valid_interface_is_accepted(name: str, given: dict[str, object]) -> None:
     made(name, **given)
 
 
-def test_what_others_stand_on_is_not_removed() -> None:
+def test_an_interface_that_others_depend_on_is_not_removed() -> None:
     file = Interfaces.parse(TEXT)
     for name, user in (("vmbr0", "vmbr0.7"), ("eno1", "vmbr0")):
         with pytest.raises(ParameterError) as refused:

@@ -37,13 +37,13 @@ def test_a_pattern_a_name_and_a_folder_are_followed(etc: Path) -> None:
     assert paths(etc, "source-directory interfaces.d\n") == ["network/interfaces.d/storage"]
 
 
-def test_what_includes_itself_or_lies_elsewhere_is_no_trap(etc: Path) -> None:
+def test_recursive_and_outside_includes_do_no_harm(etc: Path) -> None:
     (etc / "network" / "interfaces.d" / "again").write_text(MAIN)
     assert paths(etc, MAIN) == ["network/interfaces.d/again", "network/interfaces.d/storage"]
     assert paths(etc, "source /root/secret\nsource ../../shadow\nsource\nsource nothing*\n") == []
 
 
-async def test_it_is_shown_and_its_change_names_the_file(etc: Path) -> None:
+async def test_an_included_interface_is_shown_and_changing_it_names_the_file(etc: Path) -> None:
     ctx = context(etc)
     rows = {row["iface"]: row for row in (await network.index(ctx, NetworkFilter(node="n1"))).rows}
     assert rows["eno7"]["cidr"] == "192.0.2.7/24"

@@ -35,14 +35,14 @@ async def everything(terminal: Pty) -> bytes:
     return seen
 
 
-async def test_what_is_typed_comes_to_the_program_and_what_it_says_comes_back() -> None:
+async def test_input_reaches_the_program_and_its_output_comes_back() -> None:
     terminal = await on("print(input()[::-1])")
     await terminal.write(b"abc\n")
     assert (await asyncio.wait_for(everything(terminal), 20)).endswith(b"cba\r\n")
     await terminal.close()
 
 
-async def test_a_program_that_opens_its_terminal_anew_is_not_taken_for_ended() -> None:
+async def test_a_program_that_reopens_its_terminal_does_not_count_as_ended() -> None:
     terminal, seen = await on(AS_LOGIN), b""
     async with asyncio.timeout(20):
         while b"after" not in seen:
@@ -54,7 +54,9 @@ async def test_a_program_that_opens_its_terminal_anew_is_not_taken_for_ended() -
     await terminal.close()
 
 
-async def test_one_that_leaves_it_closed_is_let_go_of_soon(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_program_that_leaves_its_terminal_closed_is_released_soon(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(pty, "REOPEN_WITHIN_S", 0.2)
     monkeypatch.setattr(pty, "END_TIMEOUT_S", 0.2)
     terminal = await on(CLOSES)

@@ -71,7 +71,7 @@ async def test_an_id_is_used_once_also_by_other_kinds_of_jobs(world: World) -> N
         await world.call("POST", f"{JOBS}/nightly", realm="corp", schedule="daily", scope="both")
 
 
-async def test_who_may_not_sync_a_realm_makes_no_job_for_it(world: World) -> None:
+async def test_a_user_who_may_not_sync_a_realm_creates_no_job_for_it(world: World) -> None:
     with pytest.raises(PermissionDenied):
         await world.call(
             "POST", f"{JOBS}/nightly", Identity("joe@pve"), realm="corp", schedule="daily", scope="both"

@@ -47,7 +47,7 @@ async def test_a_guest_of_a_silent_node_stays_in_the_list(store: MemoryStore) ->
     }  # fmt: skip
 
 
-async def test_a_guest_that_moves_is_shown_where_its_file_lies_and_keeps_its_name(store: MemoryStore) -> None:
+async def test_a_moved_guest_is_shown_on_the_node_of_its_file_and_keeps_its_name(store: MemoryStore) -> None:
     rows = ResourceRows(store)
     await store.write("nodes/n1/qemu-server/100.conf", "")
     await publish(store, "n1", GUESTS, [WEB])
@@ -64,7 +64,7 @@ async def test_a_guest_that_moves_is_shown_where_its_file_lies_and_keeps_its_nam
     assert rows.guests() == {}
 
 
-async def test_what_ha_does_with_a_guest_is_shown(store: MemoryStore) -> None:
+async def test_a_guests_ha_state_is_shown(store: MemoryStore) -> None:
     rows = ResourceRows(store)
     await store.write("nodes/n1/qemu-server/100.conf", "")
     assert "hastate" not in guest(rows)
@@ -90,7 +90,7 @@ async def test_a_changed_record_a_pool_and_nonsense_are_seen_at_the_next_look(st
     assert guest(rows)["status"] == "unknown"
 
 
-async def test_what_a_node_said_is_forgotten_when_its_time_is_over(store: MemoryStore) -> None:
+async def test_a_nodes_published_record_expires(store: MemoryStore) -> None:
     rows = ResourceRows(store)
     await store.write("nodes/n1/qemu-server/100.conf", "")
     await store.publish(GUESTS, msgspec.msgpack.encode([WEB]), 600)
@@ -100,7 +100,7 @@ async def test_what_a_node_said_is_forgotten_when_its_time_is_over(store: Memory
     assert rows._spoken == {}, "and nothing is kept of it"
 
 
-async def test_after_any_changes_the_rows_are_those_made_from_nothing(store: MemoryStore) -> None:
+async def test_after_any_changes_the_cached_rows_equal_freshly_built_ones(store: MemoryStore) -> None:
     seed = random.randrange(1 << 30)
     print(f"seed {seed}")
     dice = random.Random(seed)

@@ -26,19 +26,19 @@ def snapshot(
     return Snapshot(membership, nodes or {}, {}, {})
 
 
-def test_nodes_stand_sorted_with_their_figures() -> None:
+def test_nodes_are_sorted_and_have_their_figures() -> None:
     rows = node_rows(snapshot(nodes={"n1": RECORD, "n2": RECORD}))
     assert [row["node"] for row in rows] == ["n1", "n2"]
     assert rows[0]["status"] == "online"
     assert rows[0]["cpu"] == 0.25
 
 
-def test_a_node_that_left_is_offline_whatever_it_said_last() -> None:
+def test_a_node_that_left_is_offline_whatever_it_published_last() -> None:
     rows = node_rows(snapshot(online=("n1",), nodes={"n1": RECORD, "n2": RECORD}))
     assert rows[1] == {"id": "node/n2", "type": "node", "node": "n2", "level": "", "status": "offline"}
 
 
-def test_a_member_that_says_nothing_is_unknown() -> None:
+def test_a_member_that_publishes_nothing_is_unknown() -> None:
     assert [row["status"] for row in node_rows(snapshot())] == ["unknown", "unknown"]
 
 
@@ -55,7 +55,7 @@ async def test_owners_are_read_off_the_directories() -> None:
     assert owners(store.guests()) == {100: "n1", 101: "n2"}
 
 
-def test_storages_stand_by_node_and_those_nobody_vouches_for_are_unknown() -> None:
+def test_storages_are_listed_by_node_and_unreported_ones_are_unknown() -> None:
     local = StorageRecord(
         storage="local", plugintype="dir", content="images", available=True, disk=1, maxdisk=4
     )

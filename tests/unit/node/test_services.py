@@ -81,7 +81,7 @@ async def test_installed_services_are_listed_under_the_names_users_know(ctx: Con
     }
 
 
-async def test_a_service_that_is_not_installed_says_so(ctx: Context) -> None:
+async def test_a_service_that_is_not_installed_is_reported(ctx: Context) -> None:
     told = await methods.state(ctx, ServicePath(node="n1", service="postfix"))
     assert (told["state"], told["unit-state"]) == ("dead", "not-found")
     with pytest.raises(KvorumError, match="'postfix' is not installed on node 'n1'"):
@@ -96,7 +96,7 @@ async def test_a_task_starts_and_stops_a_service(ctx: Context, systemd: FakeSyst
     assert (work.type, work.id) == ("srvrestart", "sshd")
 
 
-async def test_what_can_not_reload_is_restarted(ctx: Context, systemd: FakeSystemd) -> None:
+async def test_a_service_that_cannot_reload_is_restarted(ctx: Context, systemd: FakeSystemd) -> None:
     log = Lines()
     await (await methods.reload(ctx, ServicePath(node="n1", service="cron"))).run(log)
     assert systemd.asked == ["reload cron.service", "restart cron.service"]
@@ -104,7 +104,7 @@ async def test_what_can_not_reload_is_restarted(ctx: Context, systemd: FakeSyste
 
 
 @pytest.mark.parametrize("service", ["pve-cluster", "pvedaemon", "pveproxy"])
-async def test_what_the_api_stands_on_is_not_stopped_through_it(ctx: Context, service: str) -> None:
+async def test_services_that_the_api_needs_cannot_be_stopped_through_it(ctx: Context, service: str) -> None:
     with pytest.raises(ParameterError, match=f"'systemctl stop {service}'"):
         await methods.stop(ctx, ServicePath(node="n1", service=service))  # type: ignore[arg-type]
 

@@ -50,7 +50,7 @@ class Nodes:
         return conditions
 
 
-async def test_all_nodes_together_tell_once() -> None:
+async def test_the_cluster_notifies_only_once() -> None:
     nodes = Nodes()
     nodes.holds = {"a"}
     await asyncio.gather(*(each.check("x") for each in nodes.all.values()), return_exceptions=True)
@@ -65,7 +65,7 @@ async def test_all_nodes_together_tell_once() -> None:
     assert [new for _, new in nodes.told] == [["a"], ["b"], ["a"]]
 
 
-def test_the_lowest_node_that_is_online_speaks() -> None:
+def test_the_lowest_online_node_notifies() -> None:
     assert [speaks(cluster("n2", "n3"), name) for name in ("n1", "n2", "n3")] == [False, True, False]
     assert not speaks(cluster("n1", quorate=False), "n1")
 
@@ -79,7 +79,7 @@ def test_a_node_is_lost_after_some_minutes_until_it_answers() -> None:
     assert node_lost(["n3"], cluster("n1", "n2")).data["online"] == 2
 
 
-def test_lost_quorum_is_told_once_by_the_lowest_node_of_those_that_see_each_other() -> None:
+def test_lost_quorum_is_reported_once_by_the_lowest_node_of_the_partition() -> None:
     alone, both = cluster("n2", quorate=False), cluster("n1", "n2", quorate=False)
     lost = LostQuorum()
     assert [lost.look(alone, "n2", now) for now in (0, LOST_AFTER_S - 1, LOST_AFTER_S, 9e9)] == [
@@ -100,7 +100,7 @@ def storage(name: str, used: int, *, shared: bool = False) -> StorageRecord:
     )
 
 
-def test_a_storage_is_told_once_until_it_has_room_again() -> None:
+def test_a_storage_is_reported_once_until_it_has_room_again() -> None:
     records = {
         "n1": [storage("local", 95), storage("nas", 91, shared=True)],
         "n2": [storage("local", 20), storage("nas", 91, shared=True)],

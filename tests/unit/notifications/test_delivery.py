@@ -143,7 +143,7 @@ async def test_it_waits_for_a_server_that_is_off_also_over_a_restart(tmp_path: P
     assert not before.notes + after.notes
 
 
-async def test_only_who_was_refused_gets_it_again(tmp_path: Path) -> None:
+async def test_only_refused_recipients_are_retried(tmp_path: Path) -> None:
     box = Mailbox()
     box.refused = {"eva@example.com"}
     async with mail_server(box) as port:
@@ -163,7 +163,7 @@ async def test_only_who_was_refused_gets_it_again(tmp_path: Path) -> None:
     assert box.mails[0][1]["Message-ID"] == box.mails[1][1]["Message-ID"]
 
 
-async def test_a_server_that_says_nothing_holds_nobody_up(tmp_path: Path) -> None:
+async def test_a_silent_server_blocks_no_other_delivery(tmp_path: Path) -> None:
     asked = asyncio.Event()
 
     async def says_nothing(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -240,7 +240,7 @@ async def test_a_webhook_is_tested_at_once(
     assert "target 'hook'" in text
 
 
-async def test_what_is_missing_is_said(tmp_path: Path) -> None:
+async def test_a_missing_address_target_or_sendmail_is_reported(tmp_path: Path) -> None:
     node = Node(tmp_path, "sendmail: nobody\n\tmailto-user max@pve\n")
     async with node.running() as notifier:
         with pytest.raises(KvorumError, match="'max@pve' has no e-mail address"):

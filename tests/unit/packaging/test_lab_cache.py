@@ -50,7 +50,7 @@ def test_old_roots_that_are_held_stay_beyond_the_number_kept(tmp_path: Path) -> 
     assert sorted(path.name for path in tmp_path.iterdir()) == ["node-deb-0", "node-deb-1"]
 
 
-def test_what_is_not_there_can_not_be_held_and_what_came_back_can(tmp_path: Path) -> None:
+def test_a_missing_root_cannot_be_held_and_a_restored_one_can(tmp_path: Path) -> None:
     root = tmp_path / "plain-base-1"
     assert not cache.hold(root)
     root.mkdir()
@@ -91,7 +91,7 @@ def test_two_builders_make_a_root_once(tmp_path: Path, monkeypatch: pytest.Monke
     assert got[0].is_dir()
 
 
-def test_what_a_killed_builder_left_goes_with_the_next(tmp_path: Path) -> None:
+def test_the_next_builder_removes_a_killed_builders_leftovers(tmp_path: Path) -> None:
     for name in (".building-x", ".removing-node-base-1"):
         (tmp_path / name / "root").mkdir(parents=True)
     with cache.alone(tmp_path, lambda line: None):

@@ -17,7 +17,7 @@ def test_the_daemons_and_the_api_s_description_name_the_packages_version() -> No
     assert (kvorum.__version__, described["info"]["version"]) == (VERSION, VERSION)
 
 
-def test_it_is_later_than_the_released_one() -> None:
+def test_the_version_is_later_than_the_released_one() -> None:
     """Otherwise `apt install` of the new package does nothing on a server that has the old one."""
     lists = (REPOSITORY / "tests/unit/interface").glob("released-*.json.xz")
     released = [path.name.removeprefix("released-").removesuffix(".json.xz") for path in lists]

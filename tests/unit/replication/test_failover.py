@@ -77,7 +77,7 @@ async def test_an_older_node_keeps_guests_from_a_new_generation() -> None:
     assert failover.gone_back(store, GuestConfig.parse(100, "vmgenid: 0\n")) == {}
 
 
-def test_a_node_tells_of_as_many_replicas_as_there_is_room_for() -> None:
+def test_a_node_publishes_as_many_replicas_as_fit() -> None:
     many = [copy(number, vmid=number, guest=f"{number * 7919:016x}") for number in range(100, 5100)]
     data = failover.encode(many)
     assert len(data) <= VALUE_BYTES

@@ -28,7 +28,7 @@ def point(number: int, sent: int = 0) -> Point:
     return Point(id=f"{number:016x}", at=number, disks={}, sent=sent)
 
 
-def test_the_oldest_restore_points_go_but_for_those_that_are_read() -> None:
+def test_the_oldest_restore_points_are_removed_unless_they_are_being_read() -> None:
     replica = Replica(job="100-0", vmid=100, guest="a", volumes={"scsi0": ("local:a", 1)})
     for number in range(5):
         replica = completed(replica, point(number, 10 * number), keep=2, held=[point(1).id])

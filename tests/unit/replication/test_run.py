@@ -126,7 +126,7 @@ async def test_runs_succeed_while_the_last_ones_connection_is_closed(
     assert replication.holds() == [[2, 3, 4, 5, 6, 7] + [0] * 10] * 2
 
 
-async def test_data_go_without_tls_where_the_cluster_says_so(replication: Replication) -> None:
+async def test_data_is_sent_without_tls_if_the_cluster_option_allows_it(replication: Replication) -> None:
     await replication.world.shared.write("datacenter.cfg", "migration: insecure\n")
     assert (await replication.run()).bytes == 2 * 4 * MIB
     assert replication.holds() == [[1] * 4 + [0] * 12] * 2

@@ -100,7 +100,7 @@ def test_a_failed_job_is_tried_at_once_when_its_target_is_back() -> None:
     assert state.jobs["100-0"].due == now + 2 + FIRST_RETRY_S and state.jobs["100-0"].failures == 11
 
 
-def test_the_pauses_begin_anew_if_the_target_returns_during_a_run() -> None:
+def test_the_backoff_is_reset_if_the_target_returns_during_a_run() -> None:
     state, now = begun(), NOON
     for _ in range(6):
         state, _ = step(state, Ended("100-0", error="no route"), now)

@@ -64,7 +64,7 @@ async def test_a_token_is_verified_behind_the_proxy_and_on_other_nodes(cluster: 
         assert answer.status == 401
 
 
-async def test_a_user_without_rights_is_told_which_is_missing(cluster: "Cluster") -> None:
+async def test_a_user_without_rights_learns_which_privilege_is_missing(cluster: "Cluster") -> None:
     root = await cluster.login()
     await call(cluster, "POST", "/access/users", root, userid="joe@pve", password="correct horse")
     form = {"username": "joe@pve", "password": "correct horse"}

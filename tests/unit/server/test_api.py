@@ -60,7 +60,7 @@ async def test_the_error_is_in_the_reason_phrase(
     assert ("errors" in body) is (status == 400)
 
 
-async def test_a_sentence_keeps_its_first_line_in_the_reason_and_all_in_the_body(cluster: "Cluster") -> None:
+async def test_an_error_has_its_first_line_in_the_reason_and_all_in_the_body(cluster: "Cluster") -> None:
     headers = await cluster.login()
     async with cluster.client.get(f"{cluster.n1.url}/api2/json/nodes/n1/refuse", headers=headers) as answer:
         assert (answer.status, answer.reason) == (500, "VM 100 is locked (migrate)")
@@ -221,7 +221,7 @@ async def test_a_node_shows_its_own_certificate_under_its_own_name(cluster: "Clu
             await writer.wait_closed()
 
 
-async def test_nodes_call_each_other_by_their_word(cluster: "Cluster") -> None:
+async def test_nodes_call_each_other_with_node_tickets(cluster: "Cluster") -> None:
     for node in ("n1", "n2"):
         answer = await cluster.n1.peers.call(
             node, "POST", f"/kvorum/{node}/secret", {"text": "é &", "flag": True}
@@ -257,7 +257,7 @@ async def test_peers_errors_come_back_as_they_were(cluster: "Cluster") -> None:
         await peers.call("nowhere", "GET", "/version")
 
 
-async def test_commands_are_root_on_the_socket_and_pveproxys_word_is_not_enough(cluster: "Cluster") -> None:
+async def test_socket_clients_are_root_but_pveproxy_alone_is_not_trusted(cluster: "Cluster") -> None:
     connector = aiohttp.UnixConnector(str(cluster.n1.paths.daemon_socket))
     async with aiohttp.ClientSession(connector=connector) as commands:
         for node in ("n1", "n2"):
@@ -306,7 +306,7 @@ async def test_without_pvedaemon_the_rest_still_answers(cluster: "Cluster", tmp_
             assert (answer.reason or "").startswith("pvedaemon does not answer on this node")
 
 
-async def test_a_taken_port_is_one_sentence(cluster: "Cluster", tmp_path: Path) -> None:
+async def test_a_port_in_use_gives_one_error_message(cluster: "Cluster", tmp_path: Path) -> None:
     paths = Paths.under(tmp_path / "second")
     with pytest.raises(KvorumError, match=f"can't listen on port {cluster.port}"):
         async with pveproxy.running(cluster.n1.store, paths, None, cluster.port, "127.0.0.1"):
@@ -349,7 +349,7 @@ async def test_proxmoxer_works_unchanged(cluster: "Cluster") -> None:
         await asyncio.to_thread(use)
 
 
-async def test_logins_and_tasks_stand_in_the_clusters_log(cluster: "Cluster") -> None:
+async def test_logins_and_tasks_appear_in_the_cluster_log(cluster: "Cluster") -> None:
     form = {"username": "root@pam", "password": "wrong"}
     async with cluster.client.post(f"{cluster.n1.url}/api2/json/access/ticket", data=form) as answer:
         assert answer.status == 401
@@ -380,7 +380,7 @@ async def test_logins_and_tasks_stand_in_the_clusters_log(cluster: "Cluster") ->
             await asyncio.sleep(0.02)
 
 
-async def test_metrics_are_plain_text_for_who_may_see_them(cluster: "Cluster") -> None:
+async def test_metrics_are_plain_text_for_permitted_users(cluster: "Cluster") -> None:
     url = f"{cluster.n1.url}/metrics"
     async with cluster.client.get(url) as answer:
         assert answer.status == 401

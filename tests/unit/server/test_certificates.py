@@ -63,7 +63,7 @@ def signed(store: MemoryStore) -> Pair:
     return make_node(Pair(files[0].data, files[1].data), "n2", "n2", ["10.0.0.2"], now)
 
 
-async def test_who_comes_while_there_is_no_certificate_is_refused_in_tls(
+async def test_without_a_certificate_the_tls_handshake_is_refused(
     store: MemoryStore, caplog: pytest.LogCaptureFixture
 ) -> None:
     """This happens during a join, and must not log a traceback."""
@@ -84,15 +84,13 @@ async def test_a_listed_node_is_trusted_until_it_is_removed(store: MemoryStore, 
         shake(certificates.client(), pair, tmp_path)
 
 
-async def test_what_the_ca_signed_and_nobody_listed_is_not_trusted(
-    store: MemoryStore, tmp_path: Path
-) -> None:
+async def test_a_signed_but_unlisted_certificate_is_not_trusted(store: MemoryStore, tmp_path: Path) -> None:
     """A copy of the CA's key is not enough to pose as a node."""
     with pytest.raises(ssl.SSLCertVerificationError):
         shake(Certificates(store).client(), signed(store), tmp_path)
 
 
-async def test_who_knows_no_members_trusts_those_that_corosync_conf_lists(
+async def test_a_node_without_members_trusts_the_nodes_in_corosync_conf(
     store: MemoryStore, tmp_path: Path
 ) -> None:
     """A node whose Corosync was expelled fetches the configuration from the listed nodes only."""

@@ -72,7 +72,7 @@ async def test_a_picture_is_seen_in_its_own_format_and_named_in_the_others(
 
 
 @pytest.mark.parametrize("node", ["n1", "n2"])
-async def test_what_has_no_picture_is_refused_as_one_before_it_is_carried_out(
+async def test_a_method_without_a_picture_refuses_that_format_before_it_runs(
     cluster: Cluster, node: str
 ) -> None:
     headers = await cluster.login()

@@ -59,7 +59,7 @@ async def listening(
         yield Stream(answer)
 
 
-async def test_changes_of_the_store_are_told_but_not_secrets(cluster: "Cluster") -> None:
+async def test_changes_of_the_store_are_sent_but_not_secrets(cluster: "Cluster") -> None:
     async with listening(cluster) as stream:
         await stream.until("hello")
         await cluster.n1.store.write("priv/token.cfg", b"secret")
@@ -71,7 +71,7 @@ async def test_changes_of_the_store_are_told_but_not_secrets(cluster: "Cluster")
             told = await stream.until("store")
 
 
-async def test_a_guest_that_appears_and_goes_is_told_as_a_resource(cluster: "Cluster") -> None:
+async def test_a_guest_that_appears_or_goes_is_sent_as_a_resource_event(cluster: "Cluster") -> None:
     from kvorum.store import Delete
 
     path = "nodes/n1/qemu-server/100.conf"
@@ -87,7 +87,7 @@ async def test_a_guest_that_appears_and_goes_is_told_as_a_resource(cluster: "Clu
         assert row["gone"] == 1
 
 
-async def test_a_membership_change_is_told(cluster: "Cluster") -> None:
+async def test_a_membership_change_is_sent(cluster: "Cluster") -> None:
     import msgspec
 
     async with listening(cluster) as stream:
@@ -98,7 +98,7 @@ async def test_a_membership_change_is_told(cluster: "Cluster") -> None:
         assert (told["quorate"], told["reason"]) == (0, "alone")
 
 
-async def test_tasks_are_told_when_they_begin_and_end(
+async def test_tasks_are_sent_when_they_begin_and_end(
     cluster: "Cluster", monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sources, "SAMPLE_S", 0.05)
@@ -113,7 +113,7 @@ async def test_tasks_are_told_when_they_begin_and_end(
         assert row["endtime"]
 
 
-async def test_a_listener_goes_on_where_it_was_or_is_told_that_it_cannot(cluster: "Cluster") -> None:
+async def test_a_listener_resumes_or_learns_that_it_cannot(cluster: "Cluster") -> None:
     async with listening(cluster) as stream:
         await stream.until("hello")
         await cluster.n1.store.write("a.cfg", b"1")
@@ -130,7 +130,7 @@ async def test_a_listener_goes_on_where_it_was_or_is_told_that_it_cannot(cluster
         assert (await stream.until("store"))["path"] == "c.cfg"
 
 
-async def test_a_listener_that_does_not_read_is_cut_off_and_told(
+async def test_a_listener_that_does_not_read_is_cut_off_with_a_notice(
     cluster: "Cluster", monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(endpoint, "GATHER_S", 0)
@@ -229,7 +229,7 @@ async def test_an_answer_that_breaks_off_half_way_is_not_taken_for_whole(
                 pass
 
 
-async def test_a_node_that_comes_is_told_to_all_and_its_figures_to_those_who_may_audit_it(
+async def test_all_users_see_a_new_node_and_only_auditors_see_its_figures(
     cluster: "Cluster",
 ) -> None:
     from kvorum.node.record import KEY, NodeRecord, encode
@@ -261,7 +261,9 @@ async def test_a_node_that_comes_is_told_to_all_and_its_figures_to_those_who_may
         await cluster.n1.store.publish(KEY, encode(record))
 
 
-async def test_one_user_has_so_many_streams(cluster: "Cluster", monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_streams_of_one_user_are_limited(
+    cluster: "Cluster", monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(endpoint, "MOST_OF_ONE", 2)
     monkeypatch.setattr(endpoint, "KEEP_ALIVE_S", 0.1)  # a keep-alive reveals that the client has gone
     monkeypatch.setattr(endpoint, "ROOT", "nobody else")

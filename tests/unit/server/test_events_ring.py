@@ -9,7 +9,7 @@ def everyone(right: Right) -> bool:
     return True
 
 
-def test_a_listener_gets_what_came_after_its_place_in_order() -> None:
+def test_a_listener_gets_the_events_after_its_position_in_order() -> None:
     ring = Ring("ab")
     for number in range(3):
         ring.add("store", b'{"n":%d}' % number, ALL)
@@ -19,7 +19,7 @@ def test_a_listener_gets_what_came_after_its_place_in_order() -> None:
     assert ring.cursor("ab-2") == 2
 
 
-def test_each_viewer_sees_what_it_may_and_goes_on_behind_the_rest() -> None:
+def test_each_viewer_gets_its_permitted_events_and_skips_the_rest() -> None:
     ring = Ring("ab")
     ring.add("store", b"1", Right("/vms/100", "VM.Audit"))
     ring.add("store", b"2", Right("/", "Sys.Audit"))
@@ -29,7 +29,7 @@ def test_each_viewer_sees_what_it_may_and_goes_on_behind_the_rest() -> None:
     assert (data.count(b"data:"), cursor) == (2, 2)
 
 
-def test_the_ring_is_bounded_and_who_was_overtaken_is_told() -> None:
+def test_the_ring_is_bounded_and_an_overtaken_listener_is_notified() -> None:
     ring = Ring("ab", most_events=10, most_bytes=1 << 20)
     for _ in range(25):
         ring.add("store", b"{}", ALL)

@@ -97,7 +97,7 @@ async def test_a_node_that_does_not_answer_is_596_with_its_name(
         assert (answer.status, "node 'n2'" in (answer.reason or "")) == (596, True)
 
 
-async def test_what_a_client_says_about_its_way_is_not_believed(cluster: "Cluster") -> None:
+async def test_a_clients_forwarding_headers_are_not_trusted(cluster: "Cluster") -> None:
     headers = await cluster.login()
     url = f"{cluster.n1.url}/api2/json/nodes/n1/echo"
     for lie in (
@@ -163,7 +163,7 @@ async def test_a_malformed_request_is_refused_once_and_its_connection_ended(
 @pytest.mark.parametrize(
     "body", [b"{", b"[1]", b'"x"', b"1", b'{"text":{"a":1}}', b'{"text":[[1]]}', b"\xff\xfe", b"[" * 100_000]
 )
-async def test_bad_json_is_one_sentence(cluster: "Cluster", body: bytes) -> None:
+async def test_bad_json_gives_one_error_message(cluster: "Cluster", body: bytes) -> None:
     headers = await cluster.login() | {"Content-Type": "application/json"}
     url = f"{cluster.n1.url}/api2/json/nodes/n1/echo"
     async with cluster.client.post(url, headers=headers, data=body) as answer:
@@ -183,7 +183,7 @@ async def test_a_body_that_is_too_large_is_413(cluster: "Cluster", node: str) ->
 
 
 @pytest.mark.parametrize("node", ["a%20b", "%5B%27null%27", "-n1", "n" * 70])
-async def test_nothing_is_listed_below_what_can_be_no_node(cluster: "Cluster", node: str) -> None:
+async def test_nothing_is_listed_below_an_invalid_node_name(cluster: "Cluster", node: str) -> None:
     headers = await cluster.login()
     async with cluster.client.get(f"{cluster.n1.url}/api2/json/nodes/{node}", headers=headers) as answer:
         assert answer.status == 400
@@ -201,7 +201,7 @@ async def test_a_verb_that_is_not_there_is_501(cluster: "Cluster", verb: str) ->
     "ticket",
     ["", "x", "PVE:", "PVE:root@pam", "PVE:root@pam:zzzzzzzz::AAAA", ":::::", "PVE:é@pam:0::=", "%00%ff"],
 )
-async def test_a_ticket_that_is_none_is_401(cluster: "Cluster", ticket: str) -> None:
+async def test_a_malformed_ticket_is_401(cluster: "Cluster", ticket: str) -> None:
     headers = {"Authorization": f"PVEAuthCookie={ticket}"}
     async with cluster.client.get(f"{cluster.n1.url}/api2/json/version", headers=headers) as answer:
         assert answer.status == 401
@@ -230,7 +230,7 @@ def test_a_reason_is_one_line_of_at_most_a_thousand_bytes(text: str) -> None:
     assert made.isprintable()
 
 
-async def test_a_sentence_cannot_add_headers_and_is_whole_in_the_body(cluster: "Cluster") -> None:
+async def test_an_error_message_cannot_add_headers_and_is_complete_in_the_body(cluster: "Cluster") -> None:
     headers = await cluster.login()
     text = "no\x1b[31m " + "ä" * 1200 + "\r\nSet-Cookie: x=y"
     url = f"{cluster.n1.url}/api2/json/nodes/n2/say"
@@ -243,7 +243,7 @@ async def test_a_sentence_cannot_add_headers_and_is_whole_in_the_body(cluster: "
 # Slow clients and many clients
 
 
-async def test_a_head_that_comes_drop_by_drop_is_not_waited_for(
+async def test_a_header_that_trickles_in_is_not_waited_for(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each fragment arrives within any idle timeout, so the deadline must apply to the whole header."""
@@ -268,7 +268,7 @@ async def test_a_head_that_comes_drop_by_drop_is_not_waited_for(
         writer.close()
 
 
-async def test_a_body_that_does_not_come_is_one_sentence(
+async def test_a_missing_body_gives_one_error_message(
     cluster: "Cluster", monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(api, "BODY_TIMEOUT_S", 0.3)

@@ -46,7 +46,7 @@ def test_an_error_of_our_own_keeps_its_traceback() -> None:
     assert Malformed().filter(one) and one.exc_info and one.levelname == "ERROR"
 
 
-async def test_what_reaches_the_port_is_logged_in_one_line(
+async def test_garbage_on_the_port_is_logged_in_one_line(
     cluster: "Cluster", caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(http_log.logger, "filters", [Malformed()])  # other tests have sent many

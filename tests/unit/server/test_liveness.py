@@ -35,11 +35,11 @@ class Listener:
             self.at_once -= 1
 
 
-def test_a_node_that_dies_just_after_a_knock_is_named_within_three_seconds() -> None:
+def test_a_node_that_dies_just_after_a_probe_is_reported_within_three_seconds() -> None:
     assert PATIENCE_S + PROBE_S < 3 - 0.5  # half a second for everything else
 
 
-async def test_a_quick_answer_costs_no_knock() -> None:
+async def test_a_quick_answer_needs_no_probe() -> None:
     listener = Listener()
     async with LivenessProbe(listener).awaiting("n2", "10.0.0.2"):
         await asyncio.sleep(0)
@@ -71,7 +71,7 @@ async def test_a_node_whose_pveproxy_restarts_is_alive() -> None:
     assert listener.probes > 1
 
 
-async def test_all_who_wait_share_the_knocks_and_the_word() -> None:
+async def test_all_waiters_share_the_probes_and_their_result() -> None:
     listener, ends = Listener(answers=2), []
     probe = LivenessProbe(listener)
 
@@ -89,7 +89,7 @@ async def test_all_who_wait_share_the_knocks_and_the_word() -> None:
     assert not probe._nodes
 
 
-async def test_a_cancelled_wait_is_no_word_about_the_node() -> None:
+async def test_a_cancelled_wait_gives_no_verdict_on_the_node() -> None:
     async def wait() -> None:
         async with LivenessProbe(Listener()).awaiting("n2", "10.0.0.2"):
             await asyncio.get_running_loop().create_future()
@@ -101,7 +101,7 @@ async def test_a_cancelled_wait_is_no_word_about_the_node() -> None:
         await waiting
 
 
-async def test_a_deadline_of_the_work_itself_stays_one() -> None:
+async def test_a_timeout_of_the_work_itself_stays_a_timeout() -> None:
     with pytest.raises(TimeoutError):
         async with LivenessProbe(Listener(answers=1000)).awaiting("n2", "10.0.0.2"), asyncio.timeout(0.01):
             await asyncio.get_running_loop().create_future()

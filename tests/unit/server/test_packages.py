@@ -9,7 +9,7 @@ from kvorum.interface import NodeOnly, Router
 from kvorum.server import packages
 
 
-def test_every_method_of_every_room_can_be_routed_and_takes_its_path() -> None:
+def test_every_method_of_every_package_can_be_routed_and_takes_its_path() -> None:
     methods = packages.methods()
     Router(methods)
     for method in methods:
@@ -23,7 +23,7 @@ def test_tasks_run_where_tasks_can_run() -> None:
     assert wrong == []
 
 
-def test_methods_for_nodes_lie_apart_from_those_clients_know() -> None:
+def test_methods_for_nodes_have_other_paths_than_those_for_clients() -> None:
     wrong = [
         m.path
         for m in packages.methods()

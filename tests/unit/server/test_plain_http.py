@@ -53,5 +53,5 @@ async def test_plain_http_is_sent_to_https(cluster: Cluster, request_line: str, 
         b"\0" * 99,
     ],
 )
-def test_what_names_no_server_is_told_what_to_write(rest: bytes) -> None:
+def test_a_request_without_a_host_name_gets_a_hint(rest: bytes) -> None:
     assert answer(rest).startswith(b"HTTP/1.1 400 ") and b"Location" not in answer(rest)

@@ -45,7 +45,7 @@ def test_the_viewers_file_names_this_proxy() -> None:
         (b"CONNECT pvespiceproxy:x HTTP/1.1", 403),
     ],
 )
-def test_what_is_no_request_for_a_guest_is_refused(head: bytes, status: int) -> None:
+def test_a_request_that_names_no_guest_is_refused(head: bytes, status: int) -> None:
     with pytest.raises(Refused) as refused:
         request.parse(head)
     assert refused.value.status == status
@@ -69,7 +69,7 @@ def test_another_proxys_answer_is_its_status(head: bytes, status: int) -> None:
     ("body", "sentence"),
     [(b"no\n", "no"), (b"", ""), (b"a\r\nb\x1b[0m\xff", "a b[0m\ufffd"), (b"x" * 4096, "x" * 500)],
 )
-def test_another_proxys_sentence_is_one_line_of_text(body: bytes, sentence: str) -> None:
+def test_another_proxys_message_is_one_line_of_text(body: bytes, sentence: str) -> None:
     assert request.sentence_of(body) == sentence
 
 
@@ -197,7 +197,7 @@ async def test_the_channels_end_reaches_the_client(world: World, node: str) -> N
 
 
 @pytest.mark.parametrize("node", ["n1", "n2"])
-async def test_who_may_not_look_is_told_before_tls_and_why(world: World, node: str) -> None:
+async def test_a_user_without_permission_gets_the_reason_before_tls(world: World, node: str) -> None:
     said = await world.told(f"CONNECT {world.ticket(node, FORBIDDEN)}:61000 HTTP/1.0")
     assert said.startswith("HTTP/1.0 403 ")
     assert said.endswith("\r\n\r\nPermission check failed (/vms/200, VM.Console)\n")
@@ -219,12 +219,12 @@ async def test_a_node_that_is_away_or_unknown_is_named(world: World) -> None:
     assert "no such cluster node 'never'" in said
 
 
-async def test_what_was_handed_on_is_not_handed_on_again(world: World) -> None:
+async def test_a_forwarded_connection_is_not_forwarded_again(world: World) -> None:
     said = await world.told(f"CONNECT {world.ticket('n2')}:61000 HTTP/1.0\r\nKvorum-Forwarded: n3")
     assert said.startswith("HTTP/1.0 502 ") and "'n2' is not this node" in said
 
 
-async def test_a_client_that_says_nothing_is_let_go(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_silent_client_is_disconnected(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(proxy, "HANDSHAKE_DEADLINE_S", 0.1)
     reader, writer = await world.raw()
     async with asyncio.timeout(15):
@@ -250,9 +250,7 @@ async def test_one_connection_too_many_is_refused(world: World, monkeypatch: pyt
     writer.close()
 
 
-async def test_it_ends_itself_when_nobody_was_there_for_a_while(
-    cluster: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_the_proxy_exits_after_an_idle_time(cluster: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(proxy, "HANDSHAKE_DEADLINE_S", 60.0)
     serving, ended = (
         proxy.SpiceProxy(spiceproxy.StoredCluster(cluster.n1.store), Path("none")),
@@ -289,7 +287,7 @@ async def test_a_viewers_file_comes_by_its_own_format_from_any_node(cluster: Any
         assert (await answer.json()) == {"data": {"type": "spice", "tls-port": 61000}}
 
 
-async def test_what_has_no_such_file_is_not_even_done(cluster: Any) -> None:
+async def test_a_method_without_a_viewer_file_is_not_run_in_that_format(cluster: Any) -> None:
     headers, base = await cluster.login(), f"{cluster.n1.url}/api2"
     async with cluster.client.post(f"{base}/spiceconfig/nodes/n2/work", headers=headers) as answer:
         assert answer.status == 501 and "no file for a viewer" in answer.reason

@@ -42,7 +42,7 @@ async def test_a_login_has_a_short_body(cluster: Cluster, chunked: bool) -> None
         assert answer.status == 200
 
 
-async def test_one_address_has_so_many_connections_and_others_are_served(
+async def test_connections_per_address_are_limited_and_others_are_served(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(connection, "MAX_FROM_ONE", 5)

@@ -17,7 +17,7 @@ def upid(number: int, user: str = "root@pam") -> Upid:
     return Upid("gone", 1, (1 << 16) | number, 100 + number, "qmstart", "100", user)
 
 
-async def test_any_node_tells_what_a_gone_node_told_last(cluster: "Cluster") -> None:
+async def test_any_node_serves_the_last_tasks_of_a_gone_node(cluster: "Cluster") -> None:
     records = [
         TaskRecord(upid(1)).ended(200, "OK"),
         TaskRecord(upid(2)).ended(200, "no room"),

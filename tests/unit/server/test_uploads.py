@@ -68,7 +68,7 @@ async def refused(
         return answer.status, await answer.json()
 
 
-async def test_what_is_no_upload_is_refused_with_a_sentence(cluster: Any) -> None:
+async def test_a_request_without_an_upload_is_refused_with_a_message(cluster: Any) -> None:
     status, body = await refused(cluster, {"filename": "x.iso"})
     assert status == 400 and "multipart/form-data" in body["message"]
     fields = aiohttp.FormData({"content": "iso"})
@@ -98,7 +98,7 @@ async def test_a_body_that_ends_in_the_middle_is_refused(cluster: Any) -> None:
     assert status == 400, body
 
 
-async def test_who_may_not_is_answered_before_the_file_is_sent(cluster: Any) -> None:
+async def test_a_user_without_permission_is_refused_before_the_file_is_sent(cluster: Any) -> None:
     begun = asyncio.Event()
 
     async def never_ends() -> AsyncIterator[bytes]:

@@ -39,7 +39,7 @@ async def test_messages_pass_both_ways(cluster: Any, node: str) -> None:
 
 
 @pytest.mark.parametrize("node", ["n1", "n2"])
-async def test_an_error_of_the_talk_is_the_reason_of_its_end(cluster: Any, node: str) -> None:
+async def test_an_error_in_the_conversation_is_the_close_reason(cluster: Any, node: str) -> None:
     async with cluster.client.ws_connect(
         url(cluster, f"{node}/parrot"), headers=await cluster.login()
     ) as socket:
@@ -49,7 +49,7 @@ async def test_an_error_of_the_talk_is_the_reason_of_its_end(cluster: Any, node:
 
 
 @pytest.mark.parametrize("node", ["n1", "n2"])
-async def test_what_is_wrong_is_said_before_it_opens(cluster: Any, node: str) -> None:
+async def test_errors_are_reported_before_the_websocket_opens(cluster: Any, node: str) -> None:
     headers = await cluster.login()
     with pytest.raises(aiohttp.WSServerHandshakeError) as refused:
         await cluster.client.ws_connect(url(cluster, f"{node}/parrot?text=no"), headers=headers)
@@ -95,7 +95,7 @@ async def until(socket: aiohttp.ClientWebSocketResponse, text: bytes) -> bytes:
 
 
 @pytest.mark.parametrize("node", ["n1", "n2"])
-async def test_a_shell_is_had_over_a_websocket(cluster: Any, shells: None, node: str) -> None:
+async def test_a_shell_works_over_a_websocket(cluster: Any, shells: None, node: str) -> None:
     headers = await cluster.login()
     offer = await ask(cluster, headers, node)
     assert offer["user"] == "root@pam" and 5900 <= offer["port"] <= 5999
@@ -158,7 +158,7 @@ async def test_a_console_belongs_to_its_ticket_and_to_one_client(cluster: Any, s
         assert refused.value.status == 500
 
 
-async def test_a_client_that_speaks_otherwise_is_told(cluster: Any, shells: None) -> None:
+async def test_a_client_of_another_protocol_gets_an_error(cluster: Any, shells: None) -> None:
     headers = await cluster.login()
     offer = await ask(cluster, headers)
     async with opened(cluster, headers, offer) as socket:
@@ -184,7 +184,7 @@ def test_consoles_come_to_an_end() -> None:
 
 
 @pytest.mark.parametrize("node", ["n1", "n2"])
-async def test_who_is_logged_out_loses_what_is_open(
+async def test_a_logout_closes_the_users_websockets(
     cluster: Any, node: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("kvorum.server.sockets.ASK_S", 0.05)

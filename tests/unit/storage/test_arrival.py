@@ -38,7 +38,7 @@ def left(folder: Path) -> list[str]:
     return sorted(path.name for path in folder.iterdir()) if folder.exists() else []
 
 
-async def test_it_is_seen_only_when_it_is_whole(tmp_path: Path) -> None:
+async def test_a_file_is_visible_only_when_it_is_complete(tmp_path: Path) -> None:
     path = tmp_path / "iso" / "x.iso"
     arrival = arriving(path, "sha256")
     assert await arrival.take(pieces()) == len(DATA)
@@ -98,18 +98,18 @@ def test_the_ending_of_a_name_may_be_capitals(content: str, name: str) -> None:
 @pytest.mark.parametrize(
     "given", ["", ".iso", "..", "../..", "x", "x.iso/", ".hidden.iso", "x.tar.gz", "-x.iso"]
 )
-def test_a_name_that_is_none_is_refused(given: str) -> None:
+def test_an_invalid_name_is_refused(given: str) -> None:
     with pytest.raises(ParameterError, match=r"Parameter verification failed"):
         file_name("iso", given)
 
 
-def test_only_what_the_storage_holds_comes_in(tmp_path: Path) -> None:
+def test_only_the_storages_content_types_are_accepted(tmp_path: Path) -> None:
     storage = DirectoryStorage(StorageEntry("dir", "local", {"path": str(tmp_path), "content": "images"}))
     with pytest.raises(StorageError, match="does not allow content 'iso'"):
         place(storage, "iso", "x.iso")
 
 
-async def test_what_is_on_its_way_is_not_listed(tmp_path: Path) -> None:
+async def test_an_incomplete_file_is_not_listed(tmp_path: Path) -> None:
     storage = DirectoryStorage(StorageEntry("dir", "local", {"path": str(tmp_path), "content": "iso"}))
     volume, path = place(storage, "iso", "x.iso")
     assert volume == VolumeId("local", "iso/x.iso")
@@ -141,7 +141,7 @@ async def server() -> AsyncIterator[str]:
     await runner.cleanup()
 
 
-async def test_a_file_is_fetched_and_its_progress_told(server: str, tmp_path: Path) -> None:
+async def test_a_file_is_fetched_and_its_progress_reported(server: str, tmp_path: Path) -> None:
     offer = await look(f"{server}/x.iso", True)
     assert offer == ("x.iso", "application/x-iso9660-image", len(DATA))
     told: list[float] = []
@@ -163,7 +163,7 @@ async def test_a_url_without_a_file_is_named(server: str, path: str, sentence: s
         await look("http://127.0.0.1:1/x.iso", True)
 
 
-async def test_an_address_that_may_not_be_asked_is_not(server: str) -> None:
+async def test_a_forbidden_address_is_not_contacted(server: str) -> None:
     asked: list[str] = []
 
     def may(address: str) -> bool:

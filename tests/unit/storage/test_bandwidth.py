@@ -39,7 +39,7 @@ def test_everybody_may_ask_for_less_and_not_for_more(asked: int, rate: int) -> N
     assert rate_kib_s("clone", asked, CLUSTER, [UsedStorage("", False)]) == rate
 
 
-def test_who_may_allocate_there_may_ask_for_more_or_for_no_limit() -> None:
+def test_a_user_who_may_allocate_there_may_raise_or_remove_the_limit() -> None:
     assert rate_kib_s("clone", 9000, CLUSTER, [UsedStorage("", True)]) == 9000
     assert rate_kib_s("clone", 0, CLUSTER, [UsedStorage("", True)]) == 0
     mixed = [UsedStorage("clone=100", True), UsedStorage("clone=300", False)]
@@ -54,7 +54,7 @@ def test_who_may_allocate_there_may_ask_for_more_or_for_no_limit() -> None:
         ("5", "key=value"),
     ],
 )
-def test_a_wrong_setting_says_what_is_wrong(text: str, why: str) -> None:
+def test_a_wrong_setting_gives_the_reason(text: str, why: str) -> None:
     with pytest.raises(ValueError, match=why):
         check(text)
     entry = StorageConfig.parse(f"dir: vz\n\tpath /a\n\tbwlimit {text}\n").get("vz")

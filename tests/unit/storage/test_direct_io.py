@@ -10,7 +10,7 @@ from kvorum.storage import images, qemu_img, subvolumes
 from kvorum.storage.direct_io import guests_take_direct_io, takes_direct_io
 
 
-def test_whole_blocks_of_a_file_system_that_can(tmp_path: Path) -> None:
+def test_direct_io_is_used_for_whole_blocks_if_the_file_system_supports_it(tmp_path: Path) -> None:
     whole, odd = tmp_path / "whole", tmp_path / "odd"
     whole.write_bytes(bytes(8192))
     odd.write_bytes(bytes(8192 + 512))
@@ -18,7 +18,7 @@ def test_whole_blocks_of_a_file_system_that_can(tmp_path: Path) -> None:
     assert not takes_direct_io(odd, "raw")
 
 
-def test_not_what_is_missing_or_no_file_of_a_disk(tmp_path: Path) -> None:
+def test_direct_io_is_not_used_for_missing_or_special_files(tmp_path: Path) -> None:
     assert not takes_direct_io(tmp_path / "nothing", "qcow2")
     assert not takes_direct_io(Path("/proc/self/status"), "qcow2")
 

@@ -94,7 +94,7 @@ def make_nothing(path: Path) -> None:
     [make_text, make_noise, make_backed, make_external, make_broken, make_nothing],
     ids=lambda f: f.__name__,
 )
-async def test_what_is_no_disk_is_refused_before_anything_is_written(
+async def test_an_invalid_image_is_refused_before_anything_is_written(
     storage: DirectoryStorage, tmp_path: Path, make: object
 ) -> None:
     source = tmp_path / "source"
@@ -169,7 +169,7 @@ async def test_only_a_backup_that_is_there_takes_notes(tmp_path: Path) -> None:
         await storage.annotate(VolumeId("b", "backup/x.vma"), "note", None)
 
 
-async def test_names_that_are_told_are_on_the_disk(
+async def test_returned_names_are_synced_to_disk(
     storage: DirectoryStorage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A name is durable only after its folder is synced, so each folder's last sync must cover its names."""

@@ -54,7 +54,7 @@ async def base_of(storage: DirectoryStorage, format: str = "qcow2", vmid: int = 
 # Snapshots
 
 
-async def test_a_disk_goes_back_to_what_it_was(storage: DirectoryStorage) -> None:
+async def test_a_rollback_restores_a_disks_content(storage: DirectoryStorage) -> None:
     volume = await storage.allocate(100, SIZE, "qcow2")
     write(storage, volume, 1)
     await storage.snapshot(volume, "one")
@@ -101,7 +101,7 @@ async def test_a_second_snapshot_of_a_name_and_a_missing_one_are_refused(storage
 
 
 @pytest.mark.parametrize("name", ["1", "-d", "a", "a b", "x" * 41, "../x", "1one"])
-async def test_what_is_no_name_of_a_snapshot_is_refused(storage: DirectoryStorage, name: str) -> None:
+async def test_an_invalid_snapshot_name_is_refused(storage: DirectoryStorage, name: str) -> None:
     volume = await storage.allocate(100, SIZE, "qcow2")
     with pytest.raises(ValueError, match="is not a snapshot name"):
         await storage.snapshot(volume, name)
@@ -111,7 +111,7 @@ async def test_what_is_no_name_of_a_snapshot_is_refused(storage: DirectoryStorag
 
 
 @pytest.mark.parametrize("format", ["qcow2", "raw"])
-async def test_a_clone_has_what_its_base_has_and_leaves_it_alone(
+async def test_a_clone_has_its_bases_content_and_does_not_change_it(
     storage: DirectoryStorage, format: str
 ) -> None:
     base = await base_of(storage, format)
@@ -138,14 +138,14 @@ async def test_a_storage_that_is_moved_takes_its_clones_along(
     assert holds(moved, clone, 7)
 
 
-async def test_the_list_shows_what_rests_on_what(storage: DirectoryStorage) -> None:
+async def test_the_list_shows_each_clones_base(storage: DirectoryStorage) -> None:
     base = await base_of(storage)
     clone = await storage.clone(base, None, 101)
     shown = {volume.volid: (volume.vmid, volume.parent) for volume in storage.list_blocking()}
     assert shown == {str(base): (100, None), str(clone): (101, str(base))}
 
 
-async def test_a_base_goes_only_after_what_rests_on_it(storage: DirectoryStorage) -> None:
+async def test_a_base_is_removed_only_after_its_clones(storage: DirectoryStorage) -> None:
     base = await base_of(storage)
     clones = [await storage.clone(base, None, vmid) for vmid in (101, 101, 102)]
     assert set(await storage.clones(base)) == set(clones)
@@ -159,7 +159,9 @@ async def test_a_base_goes_only_after_what_rests_on_it(storage: DirectoryStorage
     assert not list((storage.root / "images").iterdir())
 
 
-async def test_a_base_is_made_once_and_what_broke_off_is_done_again(storage: DirectoryStorage) -> None:
+async def test_a_base_is_made_once_and_an_interrupted_conversion_is_repeated(
+    storage: DirectoryStorage,
+) -> None:
     volume = await storage.allocate(100, SIZE, "qcow2")
     base = await storage.make_base(volume)
     storage.path(base).chmod(0o600)  # interrupted between its two steps
@@ -168,7 +170,7 @@ async def test_a_base_is_made_once_and_what_broke_off_is_done_again(storage: Dir
     assert storage.path(base).stat().st_mode & 0o777 == 0o444
 
 
-async def test_only_what_stands_alone_becomes_a_base_and_only_a_base_is_rested_on(
+async def test_only_a_standalone_disk_becomes_a_base_and_only_a_base_has_clones(
     storage: DirectoryStorage,
 ) -> None:
     clone = await storage.clone(await base_of(storage), None, 101)
@@ -231,7 +233,7 @@ async def test_a_copy_has_the_content_at_a_snapshot_or_the_present_one(storage: 
         await copied(storage, volume, "two")
 
 
-async def test_a_copy_of_a_clone_stands_alone(storage: DirectoryStorage) -> None:
+async def test_a_copy_of_a_clone_is_independent(storage: DirectoryStorage) -> None:
     base = await base_of(storage)
     clone = await storage.clone(base, None, 101)
     whole = await copied(storage, clone)
@@ -240,7 +242,7 @@ async def test_a_copy_of_a_clone_stands_alone(storage: DirectoryStorage) -> None
     assert holds(storage, whole, 7)
 
 
-async def test_what_reaches_a_file_that_its_name_does_not_say_is_not_copied(
+async def test_an_image_that_refers_to_an_unexpected_file_is_not_copied(
     storage: DirectoryStorage, tmp_path: Path
 ) -> None:
     secret = tmp_path / "secret"

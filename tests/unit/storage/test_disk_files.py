@@ -33,7 +33,7 @@ def test_a_removal_that_is_broken_off_leaves_no_empty_folder(tmp_path: Path) -> 
     assert not disk.parent.exists()
 
 
-def test_a_removal_leaves_a_folder_in_which_something_is(tmp_path: Path) -> None:
+def test_a_removal_keeps_a_folder_that_is_not_empty(tmp_path: Path) -> None:
     disk, other = (tmp_path / "100" / f"vm-100-disk-{number}.raw" for number in (0, 1))
     disk.parent.mkdir()
     disk.touch()

@@ -34,11 +34,11 @@ def test_a_name_prints_back(text: str) -> None:
         "../base-100-disk-0.qcow2/101/vm-101-disk-0.qcow2",
     ],
 )
-def test_what_is_no_disk_is_none(text: str) -> None:
+def test_other_names_are_not_parsed_as_disks(text: str) -> None:
     assert DiskName.parse(text) is None
 
 
-def test_a_clone_lies_in_its_own_guests_folder_and_names_its_base() -> None:
+def test_a_clone_is_in_its_own_guests_folder_and_names_its_base() -> None:
     clone = parsed(CLONE)
     assert clone.file == "101/vm-101-disk-0.qcow2"
     assert clone.backing_file == "../100/base-100-disk-0.qcow2"

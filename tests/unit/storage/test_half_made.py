@@ -139,7 +139,7 @@ async def test_whenever_the_daemon_dies_the_next_one_leaves_no_half_of_it(
 
 
 @pytest.mark.parametrize("error", [StorageError("no room"), asyncio.CancelledError()])
-async def test_what_fails_or_is_stopped_leaves_nothing(
+async def test_a_failed_or_stopped_creation_leaves_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: BaseException
 ) -> None:
     node = await begun(tmp_path)
@@ -154,7 +154,7 @@ async def test_what_fails_or_is_stopped_leaves_nothing(
     node.assert_sound(before, before)
 
 
-async def test_what_cant_be_removed_is_said_and_stays_noted(
+async def test_a_volume_that_cannot_be_removed_is_reported_and_stays_recorded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     node = await begun(tmp_path)
@@ -198,7 +198,7 @@ def test_a_name_taken_meanwhile_is_noted_no_longer(tmp_path: Path) -> None:
     asyncio.run(taken())
 
 
-async def test_what_version_0_1_0_recorded_is_removed(tmp_path: Path) -> None:
+async def test_a_volume_recorded_by_version_0_1_0_is_removed(tmp_path: Path) -> None:
     node = await begun(tmp_path)
     half = node.place / "template/iso/.arriving-1"
     half.parent.mkdir(parents=True, exist_ok=True)
@@ -210,7 +210,7 @@ async def test_what_version_0_1_0_recorded_is_removed(tmp_path: Path) -> None:
     node.assert_sound(set(), set())
 
 
-async def test_a_record_that_names_no_volume_is_told_and_keeps_no_other(
+async def test_a_record_without_a_volume_is_reported_and_blocks_no_other(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     node = await begun(tmp_path)

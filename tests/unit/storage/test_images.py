@@ -19,7 +19,7 @@ exit 1
 """
 
 
-async def test_a_failure_is_told_whole_however_many_writes_it_takes(
+async def test_a_failure_is_reported_completely_however_many_writes_it_takes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     tool = tmp_path / "qemu-img"

@@ -116,7 +116,7 @@ async def test_numbers_are_given_from_zero_gaps_are_filled_and_others_guests_cou
 
 
 @pytest.mark.parametrize("format", ["raw", "qcow2"])
-async def test_every_format_it_tells_of_is_made_and_every_other_refused(
+async def test_every_advertised_format_is_created_and_every_other_refused(
     kind: StorageKind, format: str
 ) -> None:
     if format in kind.capabilities.formats:
@@ -159,7 +159,7 @@ async def test_an_imported_disk_outlives_a_power_cut(
     assert last == [kind.path(volume)]
 
 
-async def test_what_fails_or_is_stopped_in_the_middle_leaves_nothing(
+async def test_a_failed_or_stopped_operation_leaves_nothing(
     kind: StorageKind, source: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def fails(*_: object, **__: object) -> None:
@@ -227,7 +227,7 @@ def test_no_name_leaves_the_storage(kind: StorageKind, name: str) -> None:
         kind.path(VolumeId("s1", name))
 
 
-async def test_what_it_may_not_hold_is_refused(open_kind: Open, source: Path) -> None:
+async def test_unsupported_content_is_refused(open_kind: Open, source: Path) -> None:
     other = open_kind(content="rootdir")
     for making in (other.allocate(100, MIB), other.import_disk(100, source)):
         with pytest.raises(StorageError, match="does not allow content 'images'"):
@@ -235,13 +235,13 @@ async def test_what_it_may_not_hold_is_refused(open_kind: Open, source: Path) ->
     assert other.list_blocking() == []
 
 
-async def test_its_room_is_told(kind: StorageKind) -> None:
+async def test_a_storage_reports_its_space(kind: StorageKind) -> None:
     await kind.activate()
     room = kind.status_blocking()
     assert room.total >= room.avail > 0 and room.used >= 0
 
 
-def test_it_tells_what_it_is(kind: StorageKind) -> None:
+def test_a_storage_describes_itself(kind: StorageKind) -> None:
     can = kind.capabilities
     assert KINDS[kind.type] is type(kind)
     assert can.formats and can.snapshots <= set(can.formats) and can.clones <= set(can.formats)
@@ -307,7 +307,7 @@ async def test_a_disk_goes_back_to_a_snapshot_as_often_as_asked(
         await kind.snapshot(volume, "a/../b")
 
 
-async def test_an_older_snapshot_is_gone_back_to_or_the_later_ones_are_named(
+async def test_a_rollback_to_an_older_snapshot_works_or_names_the_later_ones(
     kind: StorageKind, with_snapshots: str
 ) -> None:
     volume = await kind.allocate(100, MIB, with_snapshots)
@@ -354,9 +354,7 @@ async def test_its_snapshots_go_with_a_disk_to_another_guest(kind: StorageKind, 
     assert holds(kind, moved, 1)
 
 
-async def test_what_a_snapshot_holds_is_read_while_the_disk_goes_on(
-    kind: StorageKind, with_snapshots: str
-) -> None:
+async def test_a_snapshot_is_readable_while_the_disk_changes(kind: StorageKind, with_snapshots: str) -> None:
     volume = await kind.allocate(100, MIB, with_snapshots)
     write(kind, volume, 1)
     await kind.snapshot(volume, "one")
@@ -379,7 +377,9 @@ def clonable(request: pytest.FixtureRequest, kind: StorageKind) -> str:
     return str(request.param)
 
 
-async def test_a_clone_has_what_its_base_has_and_both_go_their_ways(kind: StorageKind, clonable: str) -> None:
+async def test_a_clone_has_its_bases_content_and_both_stay_independent(
+    kind: StorageKind, clonable: str
+) -> None:
     volume = await kind.allocate(100, MIB, clonable)
     write(kind, volume, 7)
     base = await kind.make_base(volume)
@@ -408,7 +408,9 @@ async def test_a_clone_has_what_its_base_has_and_both_go_their_ways(kind: Storag
     assert names(kind) == []
 
 
-async def test_a_clone_rests_on_a_snapshot_where_the_kind_says_so(kind: StorageKind, clonable: str) -> None:
+async def test_a_clone_is_linked_to_a_snapshot_if_the_kind_supports_it(
+    kind: StorageKind, clonable: str
+) -> None:
     volume = await kind.allocate(100, MIB, clonable)
     with pytest.raises(StorageError, match="can only make linked clones of templates"):
         await kind.clone(volume, None, 101)

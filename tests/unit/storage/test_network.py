@@ -86,7 +86,7 @@ def test_ipv6_addresses_are_written_as_each_program_takes_them(server: FileServe
     assert server.calls[0][1] == "[2001:db8::1]:/volume1/vms"
 
 
-def test_what_an_administrator_has_mounted_is_used_and_never_unmounted(
+def test_an_administrators_mount_is_used_and_never_unmounted(
     server: FileServer, opened: Open, mounting: Mounts
 ) -> None:
     kind = opened()
@@ -203,7 +203,7 @@ def test_a_program_that_hangs_is_killed_with_its_children(tmp_path: Path) -> Non
         psutil.Process(int((tmp_path / "pid").read_text())).wait(10)
 
 
-def test_a_failure_is_told_by_the_line_that_has_its_cause() -> None:
+def test_a_failure_is_reported_with_the_line_that_has_its_cause() -> None:
     script = "echo 'mount error(13): Permission denied' >&2; echo 'Refer to the manual page' >&2; exit 32"
     with pytest.raises(ProgramFailed, match="Permission denied"):
         programs.run(("sh", "-c", script), 10)

@@ -71,7 +71,7 @@ async def test_a_silent_server_is_a_grey_line_and_the_others_answer(world: World
     assert server.mounted == []
 
 
-async def test_a_server_is_asked_what_it_offers(
+async def test_a_server_is_scanned_for_its_exports(
     world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name, output in (("showmount", "/x *"), ("smbclient", "Disk|Data|files")):

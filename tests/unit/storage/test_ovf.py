@@ -104,13 +104,13 @@ BOMB = '<!DOCTYPE x [<!ENTITY a "aaaa"><!ENTITY b "&a;&a;&a;"><!ENTITY f SYSTEM 
         (envelope(*[item(10, n) for n in range(99)]), "more than 64 disks or 32 network cards"),
     ],
 )
-def test_what_is_none_or_asks_for_too_much_is_refused_with_the_reason(data: bytes, said: str) -> None:
+def test_an_invalid_or_oversized_descriptor_is_refused_with_the_reason(data: bytes, said: str) -> None:
     with pytest.raises(NotAnAppliance, match=said):
         ovf.parse(data)
 
 
 @given(st.binary(max_size=400))
-def test_no_bytes_do_anything_else(data: bytes) -> None:
+def test_arbitrary_bytes_raise_no_other_error(data: bytes) -> None:
     with pytest.raises(NotAnAppliance):
         ovf.parse(data)
 
@@ -199,7 +199,7 @@ def test_the_endings_of_names_may_be_capitals(tmp_path: Path, raw: Path) -> None
     assert ova.read(path).disks == ova.read(tmp_path / "Y.OVF").disks == (ApplianceDisk("scsi0", "disk.x"),)
 
 
-async def test_what_reaches_outside_an_ova_is_not_read(tmp_path: Path, raw: Path) -> None:
+async def test_references_outside_an_ova_are_not_read(tmp_path: Path, raw: Path) -> None:
     backed = tmp_path / "backed.qcow2"
     subprocess.run(["qemu-img", "create", "-q", "-f", "qcow2", "-b", raw, "-F", "raw", backed], check=True)
     flat = image(raw, "vmdk", "-o", "subformat=monolithicFlat")
@@ -243,7 +243,7 @@ def test_links_devices_and_names_that_leave_are_no_parts(tmp_path: Path) -> None
         (b"\x1f\x8b" + b"x" * 600, "is not an OVA"),
     ],
 )
-def test_what_is_no_archive_is_refused(tmp_path: Path, content: bytes, said: str) -> None:
+def test_an_invalid_archive_is_refused(tmp_path: Path, content: bytes, said: str) -> None:
     (tmp_path / "x.ova").write_bytes(content)
     with pytest.raises(NotAnAppliance, match=said):
         ova.read(tmp_path / "x.ova")

@@ -175,7 +175,7 @@ def test_a_disk_is_found_under_any_name_that_a_file_may_have(
         (disk_file("a,b.vmdk"), "contains a comma; rename the file"),
     ],
 )
-def test_what_can_not_be_taken_in_is_refused_with_the_remedy(data: bytes, said: str) -> None:
+def test_an_unsupported_appliance_is_refused_with_the_remedy(data: bytes, said: str) -> None:
     with pytest.raises(NotAnAppliance, match=said):
         ovf.parse(data)
 

@@ -28,7 +28,7 @@ async def test_a_stuck_question_is_answered_with_the_last_value_and_asked_only_o
     assert (await probe.ask(5)).value == 2
 
 
-async def test_a_failure_is_told_and_asked_again() -> None:
+async def test_a_failure_is_reported_and_probed_again() -> None:
     answers = iter([OSError("gone"), 7])
 
     def question() -> int:

@@ -66,7 +66,7 @@ def test_without_a_rule_everything_stays(rules: str) -> None:
     assert len(kept(NIGHTLY, rules)) == len(NIGHTLY)
 
 
-def test_each_guest_has_its_own_and_what_is_protected_or_renamed_stays_and_counts_for_nothing() -> None:
+def test_guests_are_pruned_separately_and_protected_or_renamed_backups_do_not_count() -> None:
     newest = datetime.datetime(2026, 5, 3)
     own_name = Volume(volid="local:backup/before-upgrade.vma.zst", content="backup", format="", size=1)
     volumes = [
@@ -104,7 +104,7 @@ def test_a_wrong_rule_is_named(rules: str, wrong: str) -> None:
 
 
 @given(MOMENTS, RULE)
-def test_the_newest_stays_and_no_rule_keeps_more_than_it_says(
+def test_the_newest_stays_and_no_rule_keeps_more_than_its_count(
     moments: list[datetime.datetime], rules: dict[str, int]
 ) -> None:
     volumes = [backup(at) for at in {at.replace(microsecond=0) for at in moments}]

@@ -71,7 +71,7 @@ async def world(tmp_path: Path) -> World:
     return world
 
 
-async def test_a_preview_shows_what_the_storages_rules_make_of_each_backup(world: World) -> None:
+async def test_a_preview_shows_the_verdict_of_the_storages_rules_on_each_backup(world: World) -> None:
     rows = await preview(world.context(Everything()), parameters(vmid=100))
     assert [(row["volid"][29:48], row["mark"], row.get("vmid")) for row in rows] == [
         ("2026_05_03-01_00_00", "keep", 100),
@@ -87,7 +87,7 @@ async def test_the_rules_of_the_call_count_before_the_storages(world: World) -> 
     assert [row["mark"] for row in rows].count("remove") == 1
 
 
-async def test_pruning_removes_backups_with_their_notes_and_keeps_what_is_protected(world: World) -> None:
+async def test_pruning_removes_backups_with_their_notes_and_keeps_protected_ones(world: World) -> None:
     log = await world.pruned({})
     assert world.left == {"100-2026_05_01", "100-2026_05_03", "101-2026_05_03"}
     assert not (world.dump / "vzdump-qemu-100-2026_05_02-01_00_00.vma.zst.notes").exists()
@@ -106,7 +106,7 @@ async def test_without_rules_nothing_goes(world: World) -> None:
     assert len(world.left) == 6
 
 
-async def test_who_may_back_a_guest_up_prunes_its_backups_and_no_others(world: World) -> None:
+async def test_a_user_who_may_back_up_a_guest_prunes_only_its_backups(world: World) -> None:
     own = Granted("/storage/local Datastore.AllocateSpace", "/vms/101 VM.Backup")
     with pytest.raises(PermissionDenied, match=r"Datastore\.Allocate\)"):
         await world.pruned({}, own)
@@ -118,7 +118,7 @@ async def test_who_may_back_a_guest_up_prunes_its_backups_and_no_others(world: W
     assert "100-2026_05_02" not in world.left
 
 
-async def test_wrong_rules_are_named_where_they_stand(world: World) -> None:
+async def test_wrong_rules_are_named_with_their_source(world: World) -> None:
     with pytest.raises(ParameterError) as caught:
         await world.pruned({"prune-backups": "keep-often=1"})
     assert "'keep-often' is not a rule" in caught.value.errors["prune-backups"]

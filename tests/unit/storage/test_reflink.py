@@ -100,7 +100,7 @@ async def test_another_format_is_converted(
     assert asked == [] and (await inspection.inspect(tmp_path / "two", target)).virtual_size == 1 << 20
 
 
-async def test_a_disk_that_is_full_is_said(pair: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_full_disk_is_reported(pair: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch) -> None:
     answers(monkeypatch, errno.ENOSPC)
     with pytest.raises(StorageError, match=r"could not copy '.*source.raw': No space left on device"):
         await images.convert(pair[0], "raw", ("-O", "raw", str(pair[1])))

@@ -27,7 +27,7 @@ def config(tmp_path: Path) -> str:
     )
 
 
-async def test_each_storage_of_this_node_is_told_with_its_room(tmp_path: Path) -> None:
+async def test_each_storage_of_this_node_is_published_with_its_space(tmp_path: Path) -> None:
     store = MemoryStore()
     await store.write("storage.cfg", config(tmp_path))
     here, gone = await collect(Storages(store, Paths.under(tmp_path)), store.node)
@@ -58,7 +58,7 @@ async def test_a_storage_that_hangs_holds_up_no_other(
         let_go.set()
 
 
-async def test_a_change_of_storage_cfg_is_told_at_once(
+async def test_a_change_of_storage_cfg_is_published_at_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store, told = MemoryStore(), asyncio.Queue[list[str]]()

@@ -200,7 +200,7 @@ async def test_an_image_that_reaches_beyond_its_storage_is_not_copied(
     assert not (world.place / "images/200").exists()
 
 
-async def test_a_volumes_path_is_told_also_where_nothing_lies(world: World) -> None:
+async def test_a_volumes_path_is_returned_even_if_the_file_is_missing(world: World) -> None:
     asked = "/kvorum/nodes/n1/volume-path"
     told = await world.call("GET", asked, {"volume": "local:100/vm-100-disk-0.qcow2"})
     assert told == str(world.place / "images/100/vm-100-disk-0.qcow2")

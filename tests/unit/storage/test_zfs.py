@@ -42,22 +42,22 @@ def say(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         ("", StorageError, "ended with status 1"),
     ],
 )  # fmt: skip
-def test_each_failure_is_one_sentence_of_its_kind(say: Path, words: str, kind: type, said: str) -> None:
+def test_each_failure_gives_one_error_of_its_kind(say: Path, words: str, kind: type, said: str) -> None:
     (say / "answer").write_text(f"sys.exit({words!r} or 1)")
     with pytest.raises(StorageError, match=said) as error:
         zfs.run("create", "x")
     assert type(error.value) is kind and "\n" not in str(error.value)
 
 
-def test_a_node_without_zfs_says_what_to_install(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_without_zfs_names_the_package_to_install(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(StorageError, match="install the package zfsutils-linux"):
         ZfsPoolStorage(StorageEntry("zfspool", "s1", OPTIONS)).status_blocking()
 
 
-def test_what_is_busy_is_asked_again_until_it_lets_go_and_not_for_ever(
-    say: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_busy_dataset_is_retried_for_a_limited_time(say: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     busy = "sys.exit('cannot destroy: dataset is busy')"
     (say / "answer").write_text(f"if (here / 'calls').read_text().count(chr(10)) < 3: {busy}")
     zfs.run("destroy", "x", patient=True)
@@ -132,6 +132,6 @@ def test_a_link_to_the_device_of_another_volume_is_not_used(
     zvols.await_device(link)
 
 
-def test_what_is_no_volume_s_device_has_no_name(tmp_path: Path) -> None:
+def test_a_device_of_no_volume_has_no_name(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     assert [zvols._volume(path) for path in (tmp_path / "file", tmp_path / "none")] == ["", ""]

@@ -29,7 +29,7 @@ async def test_a_handler_that_fails_answers_an_input_output_error(name: str) -> 
         assert raised.value.errno == number
 
 
-def test_all_handlers_of_etc_pve_are_such() -> None:
+def test_all_handlers_of_etc_pve_are_guarded() -> None:
     ours = [name for name in HANDLERS if getattr(Filesystem, name) is not getattr(pyfuse3.Operations, name)]
     assert len(ours) > 20
     assert all(hasattr(getattr(Filesystem, name), "__wrapped__") for name in ours)

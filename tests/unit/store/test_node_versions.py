@@ -61,7 +61,7 @@ def texts(store: Cluster) -> dict[str, Advertised]:
     return {node: noted(file.text) for node, file in files.items() if file}
 
 
-async def test_each_node_counts_with_what_it_publishes(store: Cluster) -> None:
+async def test_each_node_counts_with_its_published_record(store: Cluster) -> None:
     store.tell("n2", version="0.3.0", features=["x"], wait=0.1)
     store.tell("n3", **RELEASED)
     assert store.shown() == {"n1": HERE, "n2": Advertised("0.3.0", ("x",)), "n3": Advertised("0.1.0")}
@@ -77,7 +77,7 @@ async def test_a_node_that_is_off_is_remembered(store: Cluster) -> None:
     assert [one.online for one in node_versions(store).nodes] == [True, False, False]
 
 
-async def test_what_a_present_node_says_counts_more_than_its_note(store: Cluster) -> None:
+async def test_an_online_nodes_record_overrides_its_note(store: Cluster) -> None:
     """A node that was downgraded has lost its features."""
     await store.write(note_path("n2"), note(Advertised("0.2.0", ("x",))))
     store.tell("n2", **RELEASED)
@@ -86,7 +86,7 @@ async def test_what_a_present_node_says_counts_more_than_its_note(store: Cluster
     assert texts(store)["n2"] == Advertised("0.1.0")
 
 
-async def test_a_record_that_can_not_be_read_tells_nothing(store: Cluster) -> None:
+async def test_an_unreadable_record_is_ignored(store: Cluster) -> None:
     store.told["n2"] = b"\xc1"
     assert store.shown()["n2"] == Advertised()
 

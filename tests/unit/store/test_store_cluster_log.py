@@ -59,7 +59,7 @@ async def test_it_keeps_the_newest_that_fit_into_a_published_value() -> None:
     assert len(value) < VALUE_BYTES and numbers == list(range(99, 99 - len(numbers), -1)) and len(numbers) > 5
 
 
-async def test_a_restarted_daemon_goes_on_with_what_it_told() -> None:
+async def test_a_restarted_daemon_continues_with_its_published_entries() -> None:
     store = MemoryStore("n1")
     first = ClusterLog(store, "pvedaemon")
     first.note("root@pam", "before")

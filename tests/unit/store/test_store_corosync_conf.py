@@ -142,9 +142,7 @@ async def test_a_node_that_does_not_follow_yet_is_waited_for(face: Filesystem, h
     assert "did not confirm that it runs version 2" in host.values.current()["n1", REFUSED][0].decode()
 
 
-async def test_the_votes_of_nodes_that_are_away_are_not_counted_on(
-    face: Filesystem, host: ReplicaDriver
-) -> None:
+async def test_the_votes_of_offline_nodes_are_not_counted_on(face: Filesystem, host: ReplicaDriver) -> None:
     now = face._membership.current
     gone = (now.members[0], replace(now.members[1], online=False))
     face._membership.current = replace(now, members=gone)
@@ -174,7 +172,7 @@ async def test_a_refusal_is_over_with_the_next_version_in_force_whoever_made_it(
     assert host.values.current()["n1", REFUSED][0] == b""
 
 
-async def test_what_corosync_refused_is_told_while_the_former_text_is_in_force_again(
+async def test_corosyncs_refusal_is_reported_while_the_former_text_is_in_force_again(
     face: Filesystem, host: ReplicaDriver
 ) -> None:
     """Version 2 was refused and replaced by version 3, which has the text of version 1."""

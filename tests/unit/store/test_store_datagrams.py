@@ -54,7 +54,7 @@ def to(reaches: DatagramTransport) -> socket.socket:
     return stranger
 
 
-def test_a_member_hears_what_is_said_and_by_whom() -> None:
+def test_a_member_receives_each_message_with_its_sender() -> None:
     async def main() -> None:
         async with two_nodes() as (one, two):
             one.reaches.say((2,), b"something")
@@ -65,7 +65,7 @@ def test_a_member_hears_what_is_said_and_by_whom() -> None:
     asyncio.run(main())
 
 
-def test_what_is_said_is_encrypted_once_and_heard_by_each() -> None:
+def test_a_message_is_encrypted_once_and_received_by_all() -> None:
     async def main() -> None:
         async with two_nodes() as (one, two):
             three = Ear(3)
@@ -102,7 +102,7 @@ def test_a_datagram_that_was_changed_on_its_way_is_dropped(harm: Callable[[bytes
     asyncio.run(main())
 
 
-def test_who_knows_an_earlier_rings_key_is_not_heard() -> None:
+def test_a_sender_with_an_earlier_rings_key_is_ignored() -> None:
     async def main() -> None:
         async with two_nodes() as (one, two):
             two.reaches.reach()  # a new ring, which the first node does not know
@@ -115,7 +115,7 @@ def test_who_knows_an_earlier_rings_key_is_not_heard() -> None:
 
 
 @pytest.mark.parametrize("datagram", [b"", b"x", bytes(16), bytes(20), bytes(21), bytes(600)])
-def test_what_no_member_encrypted_is_dropped(datagram: bytes) -> None:
+def test_a_datagram_that_no_member_encrypted_is_dropped(datagram: bytes) -> None:
     async def main() -> None:
         async with two_nodes() as (one, two):
             with to(two.reaches) as stranger:
@@ -148,7 +148,7 @@ def test_a_member_that_sends_nonsense_gets_no_datagrams(
     assert "can't send datagrams to node id 3" in caplog.text
 
 
-def test_a_node_that_can_not_listen_tells_no_reach() -> None:
+def test_a_node_that_cannot_listen_advertises_no_address() -> None:
     async def main() -> None:
         reaches = DatagramTransport(1, lambda *_: None)
         with pytest.raises(OSError):
@@ -160,7 +160,7 @@ def test_a_node_that_can_not_listen_tells_no_reach() -> None:
     asyncio.run(main())
 
 
-def test_a_node_listens_at_another_address_and_tells_that_one() -> None:
+def test_a_node_listens_at_a_new_address_and_advertises_it() -> None:
     first, second = (f"127.{os.getpid() // 250 % 250 + 1}.{os.getpid() % 250 + 1}.{n}" for n in (1, 2))
 
     async def main() -> None:

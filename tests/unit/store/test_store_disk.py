@@ -55,7 +55,7 @@ def failed(text: str) -> None:
     raise AssertionError(text)
 
 
-async def test_what_was_synced_is_read_back(tmp_path: Path) -> None:
+async def test_synced_records_are_read_back(tmp_path: Path) -> None:
     path = tmp_path / "config.db"
     assert load(path).version == 0
     old, new = File("a", b"old", 1, 1.5), File("a", b"new", 2, 2.5)
@@ -123,7 +123,7 @@ async def test_memory_is_given_back_also_when_a_full_batch_ended_the_burst(
     await asyncio.to_thread(queue.join, 10)
 
 
-async def test_what_only_the_journal_had_is_there_after_a_crash_and_so_is_what_follows(
+async def test_records_only_in_the_journal_survive_a_crash_and_so_do_later_ones(
     tmp_path: Path,
 ) -> None:
     path = tmp_path / "config.db"
@@ -210,7 +210,7 @@ def test_quorum_stays_as_it_was_while_members_compare_their_states(tmp_path: Pat
     assert not source.update(Status(False, False, "no quorum: 1 of 3", frozenset({1})))
 
 
-def test_a_handle_knows_what_to_commit() -> None:
+def test_a_handle_tracks_its_uncommitted_data() -> None:
     handle = Handle(2)
     assert not handle.dirty
     handle.write(2, b"xy", b"abc")

@@ -24,7 +24,7 @@ WHO = Mock(spec=pyfuse3.RequestContext, uid=0, gid=0, pid=1, umask=0)
 @pytest.mark.parametrize(
     ("error", "number"), [(NoQuorum("no"), errno.EROFS), (OutcomeUnknown("perhaps"), errno.EIO)]
 )
-async def test_what_a_close_could_not_write_is_not_written_after_it(
+async def test_data_of_a_failed_close_is_not_written_at_release(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: KvorumError, number: int
 ) -> None:
     """A close causes two requests: ``flush``, whose result the program gets, and then ``release``."""
@@ -59,7 +59,7 @@ async def test_what_a_close_could_not_write_is_not_written_after_it(
             filesystem.close()
 
 
-async def test_a_later_close_of_the_same_file_writes_what_an_earlier_one_could_not(
+async def test_a_later_close_writes_the_data_of_an_earlier_failed_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """After ``{ a; b; } > f``, the file must not have a hole in place of a's lines."""

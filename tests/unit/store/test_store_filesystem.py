@@ -88,7 +88,7 @@ async def finished(task: asyncio.Task[Any]) -> Any:
     return await asyncio.wait_for(task, 10)
 
 
-async def test_whoever_syncs_during_a_commit_waits_for_its_fate(
+async def test_a_sync_during_a_commit_waits_for_its_outcome(
     face: Filesystem, gate: Gate, host: ReplicaDriver
 ) -> None:
     fh = await created(face, b"all")
@@ -117,7 +117,7 @@ async def test_a_commit_that_fails_is_tried_by_the_next_close_and_nothing_is_los
     assert text(host) == b"all"
 
 
-async def test_what_is_written_during_a_commit_goes_onto_it(
+async def test_a_write_during_a_commit_is_applied_on_top_of_it(
     face: Filesystem, gate: Gate, host: ReplicaDriver
 ) -> None:
     fh = await created(face, b"first")
@@ -212,7 +212,7 @@ async def known(face: Filesystem, host: ReplicaDriver, *names: bytes) -> list[in
     return [(await face.lookup(ROOT, name, CTX)).st_ino for name in names]  # type: ignore[arg-type]
 
 
-async def test_the_kernel_is_not_told_of_names_that_it_takes_away_itself(
+async def test_names_that_the_kernel_removes_itself_are_not_invalidated(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
     _, _, replaced = await known(face, host, b"f", b"g", b"h")
@@ -225,7 +225,7 @@ async def test_the_kernel_is_not_told_of_names_that_it_takes_away_itself(
     assert not face._cache._removing
 
 
-async def test_the_kernel_is_told_of_names_that_go_by_another_hand(
+async def test_names_that_others_remove_are_invalidated(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
     await known(face, host, b"f")
@@ -236,7 +236,7 @@ async def test_the_kernel_is_told_of_names_that_go_by_another_hand(
 @pytest.mark.parametrize(
     "error", [OutcomeUnknown("perhaps"), TreeConflict(errno.ENOENT, "'f' does not exist")]
 )
-async def test_the_kernel_is_told_of_a_name_that_went_while_its_own_removal_failed(
+async def test_a_name_that_vanished_while_its_own_removal_failed_is_invalidated(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel, monkeypatch: pytest.MonkeyPatch, error: Exception
 ) -> None:
     await known(face, host, b"f", b"g")
@@ -256,7 +256,7 @@ async def test_the_kernel_is_told_of_a_name_that_went_while_its_own_removal_fail
     assert not face._cache._removing
 
 
-async def test_the_kernel_is_told_nothing_of_a_removal_that_was_refused(
+async def test_a_refused_removal_invalidates_nothing(
     face: Filesystem, gate: Gate, host: ReplicaDriver, kernel: Kernel
 ) -> None:
     await known(face, host, b"f")
@@ -266,7 +266,7 @@ async def test_the_kernel_is_told_nothing_of_a_removal_that_was_refused(
     assert await kernel.told() == []
 
 
-async def test_the_kernel_is_told_of_a_removed_name_that_another_operation_is_about_too(
+async def test_a_removed_name_that_another_operation_also_uses_is_invalidated(
     face: Filesystem, gate: Gate, host: ReplicaDriver, kernel: Kernel
 ) -> None:
     (inode,) = await known(face, host, b"f")
@@ -282,7 +282,7 @@ async def test_the_kernel_is_told_of_a_removed_name_that_another_operation_is_ab
     assert await kernel.told() == [b"f"]
 
 
-async def test_a_name_made_anew_elsewhere_during_its_removal_is_another_file(
+async def test_a_name_recreated_elsewhere_during_its_removal_is_another_file(
     face: Filesystem, gate: Gate, host: ReplicaDriver, kernel: Kernel, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (old,) = await known(face, host, b"f")
@@ -327,7 +327,7 @@ async def heard_at_close(face: Filesystem, kernel: Kernel, fh: Any) -> list[int]
     return kernel.inodes
 
 
-async def test_the_kernel_is_not_told_of_what_it_was_given_to_write(
+async def test_data_that_the_kernel_wrote_is_not_invalidated(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
     """The kernel has the content, and drops the attributes itself on a write."""
@@ -369,7 +369,7 @@ async def set_the_time(face: Filesystem, host: ReplicaDriver, inode: Any) -> Non
 
 
 @pytest.mark.parametrize("asking", [stat_by_inode, stat_by_name, open_to_read, open_to_write, set_the_time])
-async def test_the_kernel_is_told_of_what_it_may_have_cached_before_the_commit(
+async def test_data_that_the_kernel_may_have_cached_before_the_commit_is_invalidated(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel, asking: Callable[..., Awaitable[None]]
 ) -> None:
     inode, fh = await emptied(face, host, kernel)
@@ -378,7 +378,7 @@ async def test_the_kernel_is_told_of_what_it_may_have_cached_before_the_commit(
     assert await heard_at_close(face, kernel, fh) == [inode]
 
 
-async def test_the_kernel_is_told_of_a_file_that_was_open_when_another_emptied_it(
+async def test_a_file_that_was_open_when_another_handle_truncated_it_is_invalidated(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
     """The earlier reader still gets the old content, which fills pages that were not written."""
@@ -389,7 +389,7 @@ async def test_the_kernel_is_told_of_a_file_that_was_open_when_another_emptied_i
     assert await heard_at_close(face, kernel, info.fh) == [inode]
 
 
-async def test_the_kernel_is_told_of_a_file_that_was_emptied_and_not_written(
+async def test_a_file_that_was_truncated_and_not_written_is_invalidated(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
     inode, fh = await emptied(face, host, kernel)
@@ -398,7 +398,7 @@ async def test_the_kernel_is_told_of_a_file_that_was_emptied_and_not_written(
     assert (text(host), kernel.inodes) == (b"", [inode])
 
 
-async def test_the_kernel_is_told_of_what_may_be_written_by_a_map(
+async def test_a_file_that_may_be_written_through_mmap_is_invalidated(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
     """Attributes that were requested meanwhile may arrive after the kernel has dropped its copy."""
@@ -406,7 +406,7 @@ async def test_the_kernel_is_told_of_what_may_be_written_by_a_map(
     assert await heard_at_close(face, kernel, fh) == [face._inodes.known("f")]
 
 
-async def test_the_kernel_is_told_of_what_was_not_emptied(
+async def test_a_file_that_was_not_truncated_is_invalidated(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
     """The kernel's pages may hold older content whose invalidation is still on its way."""
@@ -416,7 +416,7 @@ async def test_the_kernel_is_told_of_what_was_not_emptied(
     assert await heard_at_close(face, kernel, info.fh) == [inode]
 
 
-async def test_the_kernel_is_told_of_a_change_from_elsewhere_to_what_is_written_here(
+async def test_a_remote_change_of_a_file_being_written_here_is_invalidated(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
     inode, fh = await emptied(face, host, kernel)
@@ -428,7 +428,7 @@ async def test_the_kernel_is_told_of_a_change_from_elsewhere_to_what_is_written_
     assert text(host) == b"new"
 
 
-async def test_the_kernel_is_told_of_a_second_commit_of_an_open_file(
+async def test_a_second_commit_of_an_open_file_is_invalidated(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
     """After the first commit, another node may change the file, so the kernel's copy may be stale."""
@@ -441,7 +441,7 @@ async def test_the_kernel_is_told_of_a_second_commit_of_an_open_file(
     assert (text(host), kernel.inodes) == (b"new and more", [inode])
 
 
-async def test_a_file_changed_elsewhere_and_renamed_before_the_kernel_hears_is_not_the_old_one(
+async def test_a_file_changed_elsewhere_and_renamed_before_its_invalidation_is_not_stale(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
     """The kernel moves its cached entry, which still points to the old file."""
@@ -465,7 +465,7 @@ async def slow_kernel(
     let.set()
 
 
-async def test_a_change_is_not_done_before_the_kernel_here_has_heard_of_it(
+async def test_a_change_is_not_done_before_the_local_kernel_cache_is_invalidated(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel, slow_kernel: threading.Event
 ) -> None:
     """Otherwise a read here could return old content after another node has reported the change as done."""

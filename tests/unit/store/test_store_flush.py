@@ -32,7 +32,7 @@ async def test_each_sync_is_answered_once(kind: type[Flusher], descriptor: int) 
 
 
 @pytest.mark.parametrize("kind", [KernelFlusher, ThreadFlusher])
-async def test_what_can_not_be_synced_is_told(kind: type[Flusher]) -> None:
+async def test_a_failed_sync_is_reported(kind: type[Flusher]) -> None:
     flushing = kind()
     reading, writing = os.pipe()
     ended: asyncio.Future[OSError | None] = asyncio.get_running_loop().create_future()

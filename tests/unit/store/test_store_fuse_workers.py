@@ -72,7 +72,7 @@ class Busy(Readers):
         await self.held
 
 
-async def test_a_request_is_read_in_the_turn_of_the_loop_that_tells_of_it(pipe: tuple[int, int]) -> None:
+async def test_a_request_is_read_in_the_loop_turn_that_reports_it(pipe: tuple[int, int]) -> None:
     readers = Readers(pipe[0])
     await _turns()
     os.write(pipe[1], b"1")
@@ -82,7 +82,9 @@ async def test_a_request_is_read_in_the_turn_of_the_loop_that_tells_of_it(pipe: 
 
 
 @pytest.mark.parametrize("count", [1, 3])
-async def test_nobody_is_resumed_for_a_request_that_was_read(pipe: tuple[int, int], count: int) -> None:
+async def test_no_worker_is_resumed_for_a_request_that_was_already_read(
+    pipe: tuple[int, int], count: int
+) -> None:
     """A read without a waiting request blocks the loop, and with it the whole store."""
     readers = Readers(pipe[0], count)
     for pause in range(200):
@@ -135,7 +137,7 @@ async def test_a_future_that_fails_is_raised_where_it_is_awaited(pipe: tuple[int
     await readers.close()
 
 
-async def test_a_request_that_finds_nobody_does_not_keep_the_loop_busy(pipe: tuple[int, int]) -> None:
+async def test_a_request_without_a_free_worker_does_not_keep_the_loop_busy(pipe: tuple[int, int]) -> None:
     readers = Busy(pipe[0])
     os.write(pipe[1], b"12")
     await readers.until(1)
@@ -146,7 +148,7 @@ async def test_a_request_that_finds_nobody_does_not_keep_the_loop_busy(pipe: tup
     await readers.close()
 
 
-async def test_who_is_at_work_at_the_end_is_told_when_it_would_wait_again(pipe: tuple[int, int]) -> None:
+async def test_a_busy_worker_learns_of_the_shutdown_when_it_would_wait_again(pipe: tuple[int, int]) -> None:
     readers = Busy(pipe[0], 2)
     os.write(pipe[1], b"1")
     await readers.until(1)
@@ -159,7 +161,7 @@ async def test_who_is_at_work_at_the_end_is_told_when_it_would_wait_again(pipe: 
     assert not asyncio.get_running_loop().remove_reader(pipe[0])
 
 
-async def test_a_worker_that_fails_is_told_of_when_all_have_ended(
+async def test_a_workers_failure_is_raised_when_all_have_ended(
     pipe: tuple[int, int], caplog: pytest.LogCaptureFixture
 ) -> None:
     class Failing(Readers):
@@ -175,6 +177,6 @@ async def test_a_worker_that_fails_is_told_of_when_all_have_ended(
     assert readers.ended == 1
 
 
-async def test_a_nursery_that_nobody_was_started_in_ends_at_once() -> None:
+async def test_an_empty_nursery_ends_at_once() -> None:
     async with FuseWorkers():
         pass

@@ -103,7 +103,7 @@ async def world() -> World:
     return await World.whole()
 
 
-async def test_the_vote_counts_soon_when_corosync_says_it_for_the_new_ring(world: World) -> None:
+async def test_the_vote_counts_soon_when_corosync_reports_it_for_the_new_ring(world: World) -> None:
     world.members(ALONE)
     world.ring(NEW)
     assert world.waits(), "votequorum still shows the vote of the ring before"
@@ -137,7 +137,7 @@ async def test_a_restarted_store_in_the_same_ring_and_group_does_not_wait_again(
     assert not kept.exists(), "a vote that was lost must be held again"
 
 
-async def test_a_word_heard_before_the_ring_counts_with_the_ring(world: World) -> None:
+async def test_a_vote_received_before_its_ring_counts_with_the_ring(world: World) -> None:
     world.said(True, NEW)
     world.members(ALONE)
     assert world.waits()
@@ -147,13 +147,13 @@ async def test_a_word_heard_before_the_ring_counts_with_the_ring(world: World) -
     assert isinstance(world.told[-2], MembersChanged), "the members come first"
 
 
-async def test_the_word_for_the_old_ring_is_none_for_the_new_one(world: World) -> None:
+async def test_a_vote_for_the_old_ring_does_not_count_for_the_new_one(world: World) -> None:
     world.ring(NEW)
     world.group._count()
     assert world.waits()
 
 
-async def test_a_no_between_two_yes_is_told_though_the_vote_is_back(world: World) -> None:
+async def test_a_no_between_two_yes_is_reported_though_the_vote_is_back(world: World) -> None:
     world.members(ALONE)
     world.ring(NEW)
     world.said(False, NEW)
@@ -162,7 +162,7 @@ async def test_a_no_between_two_yes_is_told_though_the_vote_is_back(world: World
     assert world.ballots == [(0, False), (1, False), (1, True)]
 
 
-async def test_who_is_refused_tells_it_and_waits_for_nothing(world: World) -> None:
+async def test_a_refused_node_reports_it_and_waits_for_nothing(world: World) -> None:
     world.members(ALONE)
     world.ring(NEW)
     world.votes.cast = False

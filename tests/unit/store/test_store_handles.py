@@ -18,7 +18,7 @@ def test_a_new_or_truncated_file_is_committed_at_release_only() -> None:
     assert handle.dirty and not handle.written
 
 
-def test_what_is_written_goes_over_the_present_content_and_gaps_are_zeros() -> None:
+def test_a_write_overlays_the_present_content_and_gaps_are_zeros() -> None:
     handle = Handle(2)
     handle.write(1, b"XY", b"abcd")
     assert handle.seen == b"aXYd"
@@ -39,7 +39,7 @@ def test_after_a_commit_the_next_write_begins_from_the_file_as_it_is_then() -> N
     assert handle.seen == b"bhat another node wrote"
 
 
-def test_a_write_during_a_commit_keeps_what_is_being_committed() -> None:
+def test_a_write_during_a_commit_keeps_the_data_being_committed() -> None:
     """A second process writes through its copy of the handle while the first one's close is in progress."""
     handle = Handle(2)
     handle.write(0, b"first", b"old")

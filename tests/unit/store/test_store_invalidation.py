@@ -51,7 +51,7 @@ async def test_a_pause_of_the_whole_machine_is_no_stall(monkeypatch: pytest.Monk
     queue.close()
 
 
-async def test_what_the_kernel_refuses_does_not_stop_the_rest() -> None:
+async def test_a_refused_notification_does_not_stop_the_rest() -> None:
     loop, done = asyncio.get_running_loop(), asyncio.Event()
 
     def unknown() -> None:
@@ -67,7 +67,7 @@ async def test_what_the_kernel_refuses_does_not_stop_the_rest() -> None:
     queue.close()
 
 
-async def test_what_the_kernel_does_not_take_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_queue_of_untaken_notifications_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(invalidation, "QUEUE_MAX", 2)
     calls, taken, inside, release = [], [], threading.Event(), threading.Event()
 
@@ -130,7 +130,7 @@ def hanging() -> Iterator[Holding]:
     it.let.set()
 
 
-async def test_who_waits_is_called_once_the_kernel_was_told_in_order(patient: Invalidation) -> None:
+async def test_waiters_are_called_in_order_once_the_kernel_was_notified(patient: Invalidation) -> None:
     first, second, told, called = Holding(), Holding(), asyncio.Event(), []
     patient.when_told(lambda: called.append("nothing to tell"))
     assert called == ["nothing to tell"]
@@ -159,14 +159,16 @@ async def test_nobody_waits_long_for_a_kernel_that_takes_its_time(hanging: Holdi
     queue.close()
 
 
-async def test_nobody_waits_for_what_need_not_be_awaited(patient: Invalidation, hanging: Holding) -> None:
+async def test_a_notification_that_need_not_be_awaited_blocks_no_waiter(
+    patient: Invalidation, hanging: Holding
+) -> None:
     called: list[object] = []
     patient.put(hanging, awaited=False)
     patient.when_told(lambda: called.append(1))
     assert called == [1]
 
 
-async def test_nobody_waits_for_what_is_behind_one_that_need_not_be_awaited(patient: Invalidation) -> None:
+async def test_waiters_skip_notifications_behind_one_that_need_not_be_awaited(patient: Invalidation) -> None:
     held, called = Holding(), []
     patient.put(held, awaited=False)
     patient.put(lambda: None)
@@ -188,7 +190,7 @@ async def until_taken(queue: Invalidation, count: int) -> None:
             await asyncio.sleep(0)
 
 
-async def test_nobody_waits_longer_where_a_request_begins_that_waits_for_them(
+async def test_waiters_are_released_when_a_request_begins_that_waits_for_them(
     patient: Invalidation, hanging: Holding
 ) -> None:
     called: list[object] = []
@@ -201,7 +203,7 @@ async def test_nobody_waits_longer_where_a_request_begins_that_waits_for_them(
     assert called == ["before", "after", "behind it"]
 
 
-async def test_nobody_waits_for_what_is_closed(patient: Invalidation, hanging: Holding) -> None:
+async def test_a_closed_queue_blocks_no_waiter(patient: Invalidation, hanging: Holding) -> None:
     called: list[object] = []
     patient.put(hanging)
     patient.when_told(lambda: called.append(1))
@@ -211,7 +213,7 @@ async def test_nobody_waits_for_what_is_closed(patient: Invalidation, hanging: H
     await asyncio.to_thread(patient._thread.join, 5)
 
 
-async def test_who_comes_later_is_not_called_before_who_waits(patient: Invalidation) -> None:
+async def test_a_later_waiter_is_not_called_before_an_earlier_one(patient: Invalidation) -> None:
     """This also holds if the kernel was notified but the loop has not yet woken for the first caller."""
     notify, called = Holding(), []
     patient.put(notify)

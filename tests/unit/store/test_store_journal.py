@@ -47,7 +47,7 @@ def test_records_come_back_in_order_from_where_the_database_ends(path: Path) -> 
     assert journal.read(path, 3, 5) == []
 
 
-def test_what_an_earlier_life_left_behind_is_not_read(path: Path) -> None:
+def test_stale_records_of_an_earlier_run_are_not_read(path: Path) -> None:
     earlier = Journal(path, 1)
     for sequence in (1, 2, 3):
         earlier.append(sequence, 0, b"earlier")
@@ -58,7 +58,7 @@ def test_what_an_earlier_life_left_behind_is_not_read(path: Path) -> None:
     assert journal.read(path, 2, 1) == [(2, b"later")]
 
 
-def test_a_torn_end_that_nobody_was_promised_is_dropped(path: Path) -> None:
+def test_a_torn_unacknowledged_end_is_dropped(path: Path) -> None:
     written = Journal(path, 1)
     for sequence in (1, 2, 3):
         written.append(sequence, 1, b"record")
@@ -67,7 +67,7 @@ def test_a_torn_end_that_nobody_was_promised_is_dropped(path: Path) -> None:
     assert journal.read(path, 1, 0) == [(1, b"record")]
 
 
-def test_a_record_that_was_promised_and_is_spoilt_is_damage(path: Path) -> None:
+def test_a_corrupt_acknowledged_record_is_damage(path: Path) -> None:
     written = Journal(path, 1)
     for sequence in (1, 2, 3):
         written.append(sequence, sequence - 1, b"record")

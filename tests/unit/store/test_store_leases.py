@@ -57,7 +57,7 @@ def test_a_lease_that_was_not_renewed_is_free_after_its_time_and_the_margin() ->
     assert held(leases, "y")
 
 
-def test_a_renewal_does_not_shorten_what_its_owner_may_go_by() -> None:
+def test_a_renewal_does_not_shorten_the_owners_lease() -> None:
     leases = known(0.1)
     held(leases, "x", 10.0)
     held(leases, "x", 1.0)
@@ -77,7 +77,7 @@ def test_a_late_renewal_does_not_count_once_another_followed() -> None:
     assert not leases.take(late)
 
 
-def test_who_has_just_started_grants_nothing_that_may_be_held() -> None:
+def test_a_freshly_started_replica_grants_no_lease_that_may_be_held() -> None:
     leases = Leases()
     leases.clock(50.0)
     refusal = leases.follows("a", "x")
@@ -118,7 +118,7 @@ async def clients(
         yield one, two
 
 
-async def test_a_lease_is_had_by_the_socket_and_others_hear_who_has_it(
+async def test_a_lease_is_taken_over_the_socket_and_others_learn_its_owner(
     clients: tuple[StoreClient, StoreClient],
 ) -> None:
     one, two = clients
@@ -145,7 +145,7 @@ async def test_a_lease_is_had_by_the_socket_and_others_hear_who_has_it(
         ("a", "x", 0.0, "seconds"),
     ],
 )
-async def test_what_is_no_lease_is_refused(
+async def test_an_invalid_lease_is_refused(
     clients: tuple[StoreClient, StoreClient], name: str, owner: str, seconds: float, word: str
 ) -> None:
     with pytest.raises(ParameterError) as caught:

@@ -74,7 +74,7 @@ async def test_a_node_that_has_just_started_breaks_no_lock_early(host: ReplicaDr
     assert held.expired("priv/lock/never-seen")
 
 
-async def test_who_makes_a_lock_holds_it(host: ReplicaDriver) -> None:
+async def test_the_creator_of_a_lock_holds_it(host: ReplicaDriver) -> None:
     held = Locks(host)
     made = (Change(9, LOCK, None, True),)
     host._tell(Changed(9, made, b"", "n2"))
@@ -88,7 +88,7 @@ async def test_who_makes_a_lock_holds_it(host: ReplicaDriver) -> None:
     held.renew(LOCK)  # the holder of a fetched lock is unknown here
 
 
-async def test_who_renames_a_lock_is_not_taken_for_its_holder(host: ReplicaDriver) -> None:
+async def test_renaming_a_lock_does_not_make_a_node_its_holder(host: ReplicaDriver) -> None:
     await host.transact([MakeDirectory(LOCK)], (), "", 5)
     held = Locks(host)
     await host.transact([Rename(LOCK, LOCK + "2")], (), "", 5)

@@ -52,7 +52,7 @@ def test_messages_grow_only_by_fields_that_an_older_package_may_leave_out(kind: 
     )
 
 
-def test_who_asks_nothing_new_is_told_nothing_new() -> None:
+def test_a_client_that_asks_for_nothing_new_gets_no_new_messages() -> None:
     assert {kind for kind in get_args(messages.ServerMessage) if kind not in FIRST} == set(), (
         "a client of package 0.1.0 begins its connection anew at each message that it does not know"
     )
@@ -75,7 +75,7 @@ async def test_a_request_of_a_newer_package_is_refused_and_the_connection_goes_o
     assert (done.id, done.error) == (8, "")
 
 
-async def test_a_client_passes_over_what_a_newer_pve_cluster_tells(tmp_path: Path) -> None:
+async def test_a_client_skips_messages_of_a_newer_pve_cluster(tmp_path: Path) -> None:
     greeted, ended = asyncio.Event(), asyncio.Event()
 
     async def newer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -103,7 +103,7 @@ async def test_a_client_passes_over_what_a_newer_pve_cluster_tells(tmp_path: Pat
 
 
 @pytest.mark.parametrize("data", [b"", b"\xc1", b"\x90", b"\x92\x01", b"\x01", b"\x91\xa1x", b"\x92\x02\x05"])
-def test_garbage_is_of_no_newer_package(data: bytes) -> None:
+def test_garbage_is_not_taken_for_a_newer_package(data: bytes) -> None:
     for read in (messages.read_asking, messages.read_server_message):
         with pytest.raises(msgspec.MsgspecError):
             read(data)

@@ -31,7 +31,7 @@ def without_flags(place: Path, immutable: bool) -> None:
 
 @needs_root
 @pytest.mark.parametrize("flags", [True, False], ids=["immutable", "a file system without flags"])
-def test_nobody_writes_to_the_folder_and_what_was_in_it_is_kept_and_named(
+def test_the_folder_is_unwritable_and_its_old_content_is_kept_and_reported(
     place: Path,
     tmp_path: Path,
     flags: bool,

@@ -211,7 +211,7 @@ def test_a_member_reads_all_versions_that_it_speaks_whichever_it_speaks_now() ->
 
 
 @pytest.mark.parametrize("message", [messages.Votes(Ballot()), messages.Publish("n1", "k", b"v", 1.0)])
-def test_what_may_be_said_before_members_agree_on_a_version_is_read_by_all(message: messages.Message) -> None:
+def test_messages_before_the_version_agreement_are_readable_by_all(message: messages.Message) -> None:
     new = Wire("", {4: NEXT, 5: NEXT})
     new.use(5)
     (frame,) = new.frames(message)
@@ -294,7 +294,7 @@ def test_the_newest_views_history_leads_then_the_longest() -> None:
     assert views.leader({1: state(1, BOTH, version=3), 2: state(2, BOTH, version=9)}) == 2
 
 
-def test_who_brings_another_clusters_configuration_is_named_and_the_rest_stay() -> None:
+def test_a_node_with_another_clusters_configuration_is_named_and_the_rest_stay() -> None:
     def member(node: int, history: str, last_view: int = 4) -> messages.State:
         return replace(state(node, View(4, {}, 0.0, history)), last_view=last_view)
 
@@ -307,7 +307,7 @@ def test_who_brings_another_clusters_configuration_is_named_and_the_rest_stay() 
     assert set(foreign({1: member(1, "a"), 2: member(2, "b")})) == {2}
 
 
-def test_origins_remember_what_was_refused() -> None:
+def test_origins_remember_refused_requests() -> None:
     def change(seq: int, floor: int) -> messages.Change:
         return messages.Change(1, "o", seq, floor, (), (), "", 0.0)
 
@@ -336,7 +336,7 @@ def grown(steps: list[tuple[type, str, bytes]]) -> Tree:
     return tree
 
 
-def test_a_step_says_what_file_was_at_each_path_before() -> None:
+def test_a_step_returns_the_previous_file_at_each_path() -> None:
     tree = Tree()
     tree.apply([Write("a/x", b"1"), Write("a/y", b"2")], [], 1, 1.0)
     x, y = tree.read("a/x"), tree.read("a/y")
@@ -382,17 +382,17 @@ def test_a_difference_in_pieces_makes_any_tree_the_leaders(
     "path",
     ["", "/a", "a/", "a//b", "a/../b", ".", "a\0b", "x" * 256, "a/" + "ü" * 128, "a/" * 70 + "b", "a/\udcff"],
 )
-def test_paths_that_are_none(path: str) -> None:
+def test_invalid_paths_are_refused(path: str) -> None:
     with pytest.raises(ParameterError):
         check_path(path)
 
 
 @pytest.mark.parametrize("path", ["a", "a/" + "x" * 255, "/".join(["ü" * 127] * 4), "...", "a/..b"])
-def test_paths_that_are_some(path: str) -> None:
+def test_valid_paths_are_accepted(path: str) -> None:
     check_path(path)
 
 
-def test_what_is_private() -> None:
+def test_private_paths_are_recognised() -> None:
     assert is_private("priv") and is_private("priv/x") and is_private("nodes/n1/priv/key")
     assert not is_private("nodes/n1/privx") and not is_private("private") and not is_private("nodes/priv/x")
 
@@ -409,7 +409,7 @@ def test_a_front_end_sees_the_key_of_its_own_node_alone(path: str, hidden: bool)
     assert is_hidden(path, "n1") is hidden
 
 
-def test_who_has_not_the_leaders_history_yet_does_not_come_directly_from_the_view_to_be() -> None:
+def test_a_member_without_the_leaders_history_does_not_come_directly_from_the_new_view() -> None:
     """Otherwise a write is lost: a node cut off during its transfer continues alone on the QDevice's vote."""
     replica = Replica(2, "n2", "n2/1", Stored(view=View(3, {1: "n1", 2: "n2"}), last_view=3), Ballot(1, 3))
     replica.step(MembersChanged((1, 7), frozenset({(1, 10), (2, 20)}), 0.0))
@@ -431,7 +431,7 @@ def two_with_a_device() -> Replica:
     return replica
 
 
-def test_a_change_that_is_told_twice_is_no_moment_without_quorum() -> None:
+def test_a_change_that_is_reported_twice_is_no_moment_without_quorum() -> None:
     """Corosync reports it for the group and for the ring. The survivor must not wait for the dead node."""
     replica = two_with_a_device()
     replica.step(MembersChanged((2, 7), frozenset({(2, 20)}), 0.0))

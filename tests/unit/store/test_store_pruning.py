@@ -63,7 +63,7 @@ def test_a_chatty_file_does_not_push_out_the_history_of_others(past: Past) -> No
     assert past.kept() == {"chatty": HISTORY_OF_A_FILE, "quiet": 1}
 
 
-def test_what_is_too_much_at_the_start_goes_then(tmp_path: Path, past: Past) -> None:
+def test_excess_history_is_pruned_at_the_start(tmp_path: Path, past: Past) -> None:
     past.change("chatty", 100)
     for _ in range(24):
         past.change("chatty")

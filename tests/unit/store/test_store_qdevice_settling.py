@@ -30,13 +30,13 @@ def config(path: Path, nodes: int, totem: str, device: str) -> Path:
         (2, "", "", 40 + 3 + 3.6 + 2),
     ],
 )  # fmt: skip
-def test_it_is_the_sum_of_what_the_configuration_allows(
+def test_the_settling_time_is_the_sum_of_the_configured_timeouts(
     tmp_path: Path, nodes: int, totem: str, device: str, seconds: float
 ) -> None:
     assert settle_seconds(config(tmp_path / "c", nodes, totem, device)) == pytest.approx(seconds)
 
 
-def test_ffsplits_vote_for_the_ring_of_now_counts_when_qnetd_would_have_given_a_silent_node_up(
+def test_ffsplits_vote_for_the_current_ring_counts_after_qnetds_timeout(
     tmp_path: Path,
 ) -> None:
     def seconds(algorithm: str, said: bool) -> float:
@@ -50,6 +50,6 @@ def test_ffsplits_vote_for_the_ring_of_now_counts_when_qnetd_would_have_given_a_
         assert seconds(line, said) == pytest.approx(12.2), f"{algorithm}, {said}"
 
 
-def test_without_a_configuration_it_is_the_longest(tmp_path: Path) -> None:
+def test_without_a_configuration_the_settling_time_is_the_longest(tmp_path: Path) -> None:
     assert settle_seconds(tmp_path / "missing") > 40
     assert settle_seconds(tmp_path / "missing", True) > 40

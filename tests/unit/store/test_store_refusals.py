@@ -44,7 +44,7 @@ def small(monkeypatch: pytest.MonkeyPatch) -> Tree:
         (Rename("f", "full"), errno.EISDIR),
     ],
 )
-def test_what_the_group_refuses_has_the_errno_of_a_local_refusal(
+def test_a_refusal_by_the_group_has_the_errno_of_a_local_refusal(
     small: Tree, operation: Operation, number: int
 ) -> None:
     before = sorted(small.files(), key=lambda file: file.path)
@@ -63,7 +63,7 @@ def test_no_more_entries_is_no_space(small: Tree, monkeypatch: pytest.MonkeyPatc
     assert small.entries == tree.MAX_ENTRIES
 
 
-def test_a_full_store_still_takes_what_does_not_make_it_larger(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_store_still_accepts_changes_that_do_not_enlarge_it(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("kvorum.store.fuse.refusals.MAX_TOTAL_BYTES", 5)
     full = Tree()
     full.apply([Write("f", b"12345")], (), 1, 0.0)

@@ -128,14 +128,14 @@ def test_a_change_is_answered_when_the_last_member_has_it_on_disk() -> None:
     assert three.hear_datagram(3, messages.Ack(three.view, 1)) == [Answer(7, Outcome.DONE, version)]
 
 
-def test_watchers_are_told_whose_request_a_change_was() -> None:
+def test_watchers_learn_whose_request_a_change_was() -> None:
     three = Three().met()
     (frame,) = frames.split(messages.encode(three.changes(1, "a")), 3)
     told = [effect for effect in three.step(DatagramReceived(2, frame)) if isinstance(effect, Changed)]
     assert [one.node for one in told] == ["n2"]
 
 
-def test_a_conflict_is_answered_when_what_it_met_is_on_disk_everywhere() -> None:
+def test_a_conflict_is_answered_when_the_conflicting_change_is_on_every_disk() -> None:
     three = Three().met()
     three.hear_datagram(2, three.changes(1, "a"))
     three.sync()
@@ -185,7 +185,7 @@ def test_a_member_that_was_not_heard_in_this_view_gets_multicasts() -> None:
     assert isinstance(changes, messages.Propose) and follower.datagrams == []
 
 
-def test_what_is_too_large_for_a_datagram_goes_through_the_group() -> None:
+def test_a_message_too_large_for_a_datagram_goes_through_the_group() -> None:
     three = Three().met()
     three.step(Request(7, (Write("a", random.Random(1).randbytes(200_000)),), (), "test", 0.0))
     assert [type(message) for message in three.sent] == [messages.Append] and three.datagrams == []
@@ -215,7 +215,7 @@ def test_a_members_messages_are_ordered_as_it_made_them() -> None:
     assert len(three.datagrams) == 2, "twice is once"
 
 
-def test_a_member_says_what_it_has_on_disk_only_where_another_waits_for_it() -> None:
+def test_a_member_acknowledges_only_if_another_waits_for_it() -> None:
     three = Three().met()
     three.step(request(7, "a"))
     three.datagrams.clear()
@@ -292,7 +292,7 @@ def test_the_last_moment_together_is_known_also_where_nothing_was_written_and_al
 
 
 @pytest.mark.parametrize("end", ["the others are gone", "the store stops"])
-def test_who_waits_for_others_says_when_it_was_together_with_them_last(end: str) -> None:
+def test_a_waiting_member_reports_when_it_last_saw_the_others(end: str) -> None:
     three = Three()
     parted = three.replica.view.time + 1800.0
     three.step(Clock(101.0, parted))
@@ -376,13 +376,13 @@ def test_changes_lost_on_their_way_from_the_sequencer_are_repeated_once_by_multi
     assert three.sent == [second, first]
 
 
-def test_a_member_that_is_asked_for_what_it_did_not_hear_says_so() -> None:
+def test_a_member_that_is_asked_about_a_missed_change_reports_the_gap() -> None:
     three = Three(3).met()
     three.hear(2, messages.AckRequest(three.view, 1))
     assert three.sent == [messages.Resend(three.view, 0)]
 
 
-def test_a_member_says_at_once_where_a_change_was_refused_if_all_before_is_on_its_disk() -> None:
+def test_a_member_acknowledges_a_refused_change_at_once_if_all_earlier_ones_are_on_disk() -> None:
     three = Three().met()
     three.step(request(7, "a"))
     three.sync()
@@ -392,7 +392,7 @@ def test_a_member_says_at_once_where_a_change_was_refused_if_all_before_is_on_it
     assert isinstance(ordered, messages.Append) and told == ((2,), messages.Ack(three.view, 2))
 
 
-def test_what_comes_while_two_messages_are_not_on_disk_everywhere_shares_the_next() -> None:
+def test_requests_are_batched_while_two_messages_are_unacknowledged() -> None:
     three = Three().met()
     for number in range(1, 7):
         three.step(request(number, f"f{number}"))
@@ -414,7 +414,7 @@ def test_a_lease_is_answered_when_every_member_has_heard_of_it() -> None:
     assert [answer.outcome for answer in three.hear(2, held)] == [Outcome.DONE]
 
 
-def test_a_view_that_was_formed_and_never_began_is_none_to_come_directly_from() -> None:
+def test_a_view_that_never_began_does_not_count_as_the_direct_predecessor() -> None:
     """Another member may lack that view, and continue alone from the previous one (seed 22106)."""
     three = Three()
     replica = Replica(1, "n1", "n1/life", Stored(), Ballot(1, 3, 1, True))
@@ -433,7 +433,7 @@ def test_a_view_that_was_formed_and_never_began_is_none_to_come_directly_from() 
     assert isinstance(alone, messages.State) and alone.view.number == 4 and not alone.direct
 
 
-def test_who_has_another_address_joins_its_group_anew_and_keeps_what_waits() -> None:
+def test_a_member_with_a_new_address_rejoins_and_keeps_its_waiting_requests() -> None:
     three = Three()
     three.step(request(7, "a"))
     three.sync()
@@ -444,7 +444,7 @@ def test_who_has_another_address_joins_its_group_anew_and_keeps_what_waits() -> 
     assert not status.writable and status.changing and "10.0.0.9" in status.reason
 
 
-def test_a_replica_without_a_group_has_nobody_to_meet_anew() -> None:
+def test_a_replica_without_a_group_does_not_rejoin() -> None:
     three = Three()
     three.step(Left("corosync is gone"))
     assert three.step(Moved("another address")) == []

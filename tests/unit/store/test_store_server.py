@@ -24,7 +24,7 @@ from kvorum.store.protocol import Ballot, Changed, DiskSynced
 from kvorum.store.replica_driver import ReplicaDriver
 
 
-async def test_who_is_not_root_sees_nothing_private_and_changes_nothing(
+async def test_other_users_than_root_see_nothing_private_and_change_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     paths = Paths.under(tmp_path)
@@ -165,7 +165,7 @@ async def told(tmp_path: Path) -> AsyncIterator[ServerMessage]:
     await host._disk.close()
 
 
-def test_readers_are_told_at_once_and_what_comes_within_5_ms_of_it_in_one_piece(told: ServerMessage) -> None:
+def test_readers_are_notified_at_once_and_changes_within_5_ms_are_batched(told: ServerMessage) -> None:
     first = told.change(1)
     assert told.written == []
     told.server._heard(DiskSynced(1))
@@ -185,7 +185,7 @@ def test_readers_are_told_at_once_and_what_comes_within_5_ms_of_it_in_one_piece(
     assert told.written == [first, second + third, fourth]
 
 
-def test_readers_are_told_no_sooner_than_the_disk_has_it(told: ServerMessage) -> None:
+def test_readers_are_notified_only_after_the_disk_has_the_change(told: ServerMessage) -> None:
     first = told.change(1)
     told.server._heard(DiskSynced(1))
     second = told.change(2)
@@ -212,7 +212,7 @@ def test_readers_wait_50_ms_for_a_slow_disk_and_no_longer(told: ServerMessage) -
     assert told.written == [first, second]
 
 
-def test_who_asked_is_told_of_the_change_with_the_answer(told: ServerMessage) -> None:
+def test_the_requester_gets_the_change_with_the_answer(told: ServerMessage) -> None:
     change, reply = told.change(1), messages.frame(messages.Reply(1, 1))
     told.reader.send(reply)
     assert told.written == [change + reply]

@@ -43,7 +43,7 @@ from kvorum.store.tuning.kernel_flusher import KernelFlusher
 pytestmark = pytest.mark.slow
 
 
-def test_a_late_record_is_told_from_a_large_one() -> None:
+def test_a_late_record_is_distinguished_from_a_large_one() -> None:
     watch = StallDetector()
     assert watch.pause(100.0) == 0.0
     watch.handed(1)
@@ -141,7 +141,7 @@ def test_a_late_disk_leaves_the_group_and_comes_back_with_its_last_sync() -> Non
     assert node.replica.status.writable and node.replica.tree.read("x") is not None
 
 
-def test_a_full_disk_leaves_at_once_and_says_so() -> None:
+def test_a_replica_with_a_full_disk_leaves_at_once_and_reports_it() -> None:
     node = Alone()
     node.write()
     assert any(isinstance(effect, Withdraw) for effect in node.feed(DiskRefused("no room")))
@@ -149,7 +149,7 @@ def test_a_full_disk_leaves_at_once_and_says_so() -> None:
     assert any(isinstance(effect, Rejoin) for effect in node.feed(DiskSynced(node.serial)))
 
 
-def test_a_round_that_takes_too_long_names_who_is_missing() -> None:
+def test_a_round_that_takes_too_long_names_the_missing_members() -> None:
     node = Alone()
     effects = node.feed(MembersChanged((1, 2), frozenset({(1, 7), (4, 9)}), 0.0))
     timer = next(effect for effect in effects if isinstance(effect, StartTimer))
@@ -218,7 +218,7 @@ async def test_a_full_disk_turns_the_node_read_only_until_there_is_room(
     assert host.tree.read("second") is not None and host.tree.read("third") is None
 
 
-async def test_what_the_journal_has_no_room_for_waits_for_the_database(
+async def test_a_record_that_does_not_fit_the_journal_waits_for_the_database(
     store: tuple[ReplicaDriver, StoreClient], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     host, client = store
@@ -266,7 +266,7 @@ async def test_a_broken_database_is_not_tried_again(
         await client.transact([Write("third", b"3")], timeout=2)
 
 
-async def test_a_sync_that_failed_is_the_end(
+async def test_a_failed_sync_is_fatal(
     store: tuple[ReplicaDriver, StoreClient], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _, client = store

@@ -11,7 +11,7 @@ from kvorum.store import StoreClient
 from kvorum.store.daemon import running_store
 
 
-async def test_a_value_is_forgotten_when_its_time_is_over_and_lives_on_when_told_again(
+async def test_a_value_expires_unless_it_is_published_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     paths = Paths.under(tmp_path)

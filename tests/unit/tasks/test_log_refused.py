@@ -95,7 +95,7 @@ async def test_a_task_begins_works_and_ends_while_nothing_can_be_written(
     assert "Free some space there." in complaint
 
 
-async def test_what_had_to_wait_is_in_the_file_once_that_can_be_written(
+async def test_buffered_lines_reach_the_file_once_it_is_writable(
     runner: TaskRunner, folder: Path, told: Told
 ) -> None:
     go_on = asyncio.Event()

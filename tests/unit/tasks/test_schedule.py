@@ -51,7 +51,7 @@ def test_another_nodes_clock_starts_no_run_twice_and_one_set_back_keeps_none_fro
     assert due(job(), early, "n1", NIGHT)[0] == ["a"]
 
 
-def test_what_does_not_run() -> None:
+def test_disabled_foreign_invalid_and_rescheduled_jobs_do_not_run() -> None:
     looked = {"a": JobState(NIGHT - HOUR, "21:00")}
     assert due(job(enabled="0"), looked, "n1", NIGHT)[0] == []
     assert due(job(node="n2"), looked, "n1", NIGHT)[0] == []

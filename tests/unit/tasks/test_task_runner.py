@@ -68,7 +68,7 @@ async def test_two_tasks_of_one_second_differ(runner: TaskRunner) -> None:
         (ValueError("oops"), "ValueError: oops"),
     ],
 )
-async def test_an_error_ends_the_task_with_its_sentence(
+async def test_an_error_ends_the_task_with_its_message(
     runner: TaskRunner, archive: Archive, error: Exception, status: str
 ) -> None:
     async def fails(log: TaskLog) -> None:
@@ -105,7 +105,9 @@ class Sleeper:
             self.cleaned = True
 
 
-async def test_a_stopped_task_cleans_up_and_says_who_stopped_it(runner: TaskRunner, archive: Archive) -> None:
+async def test_a_stopped_task_cleans_up_and_logs_the_user_who_stopped_it(
+    runner: TaskRunner, archive: Archive
+) -> None:
     sleeper = Sleeper()
     upid = runner.start(Work("x", "", sleeper.run), "root@pam")
     await asyncio.wait_for(sleeper.started.wait(), 5)

@@ -90,7 +90,7 @@ def alone(host: PlayedHost) -> bool:
     return True
 
 
-async def test_a_qdevice_that_does_not_suit_who_is_left_is_told() -> None:
+async def test_a_qdevice_that_does_not_suit_the_remaining_nodes_is_reported() -> None:
     store = MemoryStore("n1")
     text = new_cluster("home", N1).with_node(N3)
     await store.write("corosync.conf", with_device(text, Device("10.0.0.9", "ffsplit", 1)).text)
@@ -99,7 +99,7 @@ async def test_a_qdevice_that_does_not_suit_who_is_left_is_told() -> None:
     assert any("ffsplit with 1 vote, which does not fit 1 node; set it up" in note for note in done.notes)
 
 
-async def test_a_removed_node_leaves_nothing_but_its_name_in_the_list_of_those_who_left(
+async def test_only_the_name_of_a_removed_node_remains_in_the_list_of_former_nodes(
     node: tuple[Cluster, PlayedHost, MemoryStore],
 ) -> None:
     _, _, store = node
@@ -152,7 +152,7 @@ async def test_a_guest_that_comes_at_the_last_moment_keeps_its_node(
     assert store.read("nodes/n3/qemu-server/100.conf") is None
 
 
-async def test_a_node_leaves_and_is_one_of_its_own(node: tuple[Cluster, PlayedHost, MemoryStore]) -> None:
+async def test_a_node_leaves_and_becomes_standalone(node: tuple[Cluster, PlayedHost, MemoryStore]) -> None:
     cluster, host, _ = node
     log: list[str] = []
     await leave(cluster, "root@pam", log.append, removed=False, last=False)
@@ -211,7 +211,7 @@ async def test_an_answer_that_was_lost_is_asked_for(
         assert cluster.journal.load() is None
 
 
-async def test_a_node_that_was_removed_stops_its_corosync_and_says_why(
+async def test_a_removed_node_stops_its_corosync_and_reports_why(
     node: tuple[Cluster, PlayedHost, MemoryStore], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster, host, store = node
@@ -242,7 +242,7 @@ async def test_a_node_that_was_removed_stops_its_corosync_and_says_why(
     assert "was removed from cluster 'home' by root@pam" in host.removed.read_text()
 
 
-def test_the_list_of_those_who_left_is_bounded_and_garbage_is_nothing() -> None:
+def test_the_list_of_former_nodes_is_bounded_and_ignores_garbage() -> None:
     text = "garbage"
     for n in range(removed.KEPT + 5):
         text = removed.added(text, Removed(f"n{n}", f"{n:02X}", n, "root@pam"))

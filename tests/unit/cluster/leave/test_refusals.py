@@ -30,7 +30,7 @@ def test_copies_of_guests_of_a_node_that_never_came_do_not_hold_it() -> None:
     assert removal_refusals(cluster(3), Leaver("n3", False, ("100",), joined=False), "n1") == []
 
 
-def test_oneself_and_strangers_are_refused() -> None:
+def test_removing_the_local_or_an_unknown_node_is_refused() -> None:
     assert "Cannot delete myself" in removal_refusals(cluster(3), Leaver("n1", True, ()), "n1")[0]
     assert "only n1, n2, n3" in removal_refusals(cluster(3), Leaver("n9", False, ()), "n1")[0]
 
@@ -40,12 +40,12 @@ def test_a_node_leaves_when_the_others_can_go_on() -> None:
     assert leave_refusals(cluster(2), Leaver("n2", True, ()), ["n1", "n2"]) == []
 
 
-def test_a_node_stays_whose_going_would_cost_quorum() -> None:
+def test_a_node_may_not_leave_if_that_costs_quorum() -> None:
     (refusal,) = leave_refusals(cluster(3, votes=2), Leaver("n1", True, ()), ["n1", "n2"])
     assert "1 of the 2 votes needed" in refusal and "start n3 first" in refusal
 
 
-def test_guests_hold_a_node_but_not_one_that_was_removed() -> None:
+def test_guests_block_a_leave_unless_the_node_was_removed() -> None:
     here = Leaver("n3", True, ("100",))
     assert "VM 100" in leave_refusals(cluster(3), here, ["n1", "n2", "n3"])[0]
     assert leave_refusals(cluster(3), here, ["n3"], removed=True) == []

@@ -44,7 +44,7 @@ def test_replication_to_the_node_goes() -> None:
     assert text == "local: 100-1\n\ttarget n2\n" and "'100-0'" in notes[0]
 
 
-def test_a_job_of_the_node_alone_is_switched_off_and_not_let_loose_on_all() -> None:
+def test_a_job_of_only_that_node_is_disabled_and_not_extended_to_all_nodes() -> None:
     text, _ = cleaned("jobs.cfg", "vzdump: backup-1\n\tnode n3\n\tall 1\n\tenabled 1\n", N3)
     assert text == "vzdump: backup-1\n\tenabled 0\n\tall 1\n"
 
@@ -69,5 +69,5 @@ def test_ha_status_forgets_the_node() -> None:
 
 @pytest.mark.parametrize("path", FILES)
 @pytest.mark.parametrize("text", ["", "garbage\n", "dir: x\n\tnodes\n", "{", ":::\n\n\n", "no newline"])
-def test_what_does_not_name_it_stays_as_it_is(path: str, text: str) -> None:
+def test_files_that_do_not_name_the_node_stay_unchanged(path: str, text: str) -> None:
     assert cleaned(path, text, N3)[0].rstrip("\n") == text.rstrip("\n")

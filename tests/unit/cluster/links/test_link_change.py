@@ -32,7 +32,7 @@ def way(now: Configuration, change: Change) -> list[Configuration]:
     return versions
 
 
-def test_an_address_moves_by_dropping_the_link_and_adding_it_anew() -> None:
+def test_an_address_changes_by_removing_the_link_and_adding_it_again() -> None:
     old = configuration()
     out, back = way(old, moved(old, 1, "n3", "10.1.0.33", None))
     assert out.links == (0,) and out.config_version == 6
@@ -77,7 +77,7 @@ def test_a_change_is_kept_as_text() -> None:
             UnderWay.read(text)
 
 
-def test_what_version_0_1_0_recorded_is_read() -> None:
+def test_a_record_of_version_0_1_0_is_read() -> None:
     """A node with that version may have begun the change and then gone offline."""
     text = (
         '{"node": "n1", "link": 0, "before": {"n1": "10.0.0.1", "n2": "10.0.0.2"}, '
@@ -116,11 +116,11 @@ REFUSED = [
 
 
 @pytest.mark.parametrize(("now", "change", "sentence"), REFUSED, ids=[r[2] for r in REFUSED])
-def test_what_can_not_be_is_refused(now: Configuration, change: Change, sentence: str) -> None:
+def test_an_impossible_change_is_refused(now: Configuration, change: Change, sentence: str) -> None:
     assert sentence in "\n".join(refusals(now, change, ONLINE))
 
 
-def test_a_node_that_is_off_is_asked_for_unless_forced() -> None:
+def test_an_offline_node_blocks_the_change_unless_forced() -> None:
     change = moved(OLD, 1, "n3", "10.1.0.33", None)
     assert refusals(OLD, change, ONLINE) == []
     assert "node n2 is off" in refusals(OLD, change, {"n1", "n3"})[0]

@@ -60,7 +60,7 @@ async def settle(world: World) -> None:
 
 
 @pytest.mark.parametrize("old", [OLD, TWO], ids=["three", "two"])
-async def test_a_node_stands_aside_and_comes_back_with_another_address(old: Configuration) -> None:
+async def test_a_node_leaves_the_configuration_and_returns_with_its_new_address(old: Configuration) -> None:
     world = World()
     await world.begin(text=old.text)
     await world.relinker().check(moving(old))
@@ -110,7 +110,7 @@ async def test_a_node_that_does_not_come_back_has_its_former_address_again(old: 
     assert world.expected == (1 if old is TWO else 99)
 
 
-async def test_the_first_that_is_here_ends_what_a_node_began_that_is_off(world: World) -> None:
+async def test_the_first_online_node_finishes_the_change_of_an_offline_node(world: World) -> None:
     heavy = OLD.with_votes("n1", 2)
     await world.store.write(FILE, UnderWay(moving(heavy), "n2").text())
     await world.store.write("corosync.conf", heavy.without_node("n3").bumped().text)
@@ -120,7 +120,7 @@ async def test_the_first_that_is_here_ends_what_a_node_began_that_is_off(world: 
     assert "reverting it" in world.log[0]
 
 
-async def test_what_another_began_that_is_here_is_left_to_it(world: World) -> None:
+async def test_the_change_of_another_online_node_is_left_to_it(world: World) -> None:
     await world.store.write(FILE, UnderWay(moving(), "n2").text())
     task = asyncio.create_task(world.relinker().tend(world.log.append))
     for _ in range(20):
@@ -131,13 +131,13 @@ async def test_what_another_began_that_is_here_is_left_to_it(world: World) -> No
     await asyncio.gather(task, return_exceptions=True)
 
 
-def test_it_is_kept_as_text() -> None:
+def test_a_change_of_address_is_stored_as_text() -> None:
     under = UnderWay(moving(), "n1")
     assert UnderWay.read(under.text()) == under
     assert UnderWay.read(under.text()).change.aside == "n3"
 
 
-def test_only_the_node_that_the_change_is_about_stands_aside() -> None:
+def test_only_the_affected_node_leaves_the_configuration() -> None:
     without = OLD.without_node("n3").bumped()
     assert stands_aside(moving(), "n3", without)
     assert not stands_aside(moving(), "n2", without) and not stands_aside(moving(), "n3", OLD)
@@ -156,13 +156,13 @@ REFUSED = [
 @pytest.mark.parametrize(
     ("now", "change", "here", "present", "sentence"), REFUSED, ids=[r[4] for r in REFUSED]
 )
-def test_who_can_not_stand_aside_does_not(
+def test_a_node_that_cannot_leave_the_configuration_is_refused(
     now: Configuration, change: Readdress, here: str, present: frozenset[int], sentence: str
 ) -> None:
     assert sentence in "\n".join(refusals(now, change, here, present))
 
 
-async def test_all_is_asked_before_anything_is_changed(world: World) -> None:
+async def test_all_checks_run_before_anything_is_changed(world: World) -> None:
     world.says = {"n2": ["n2 does not reach n3"]}
     with pytest.raises(Conflict, match="n2 does not reach n3"):
         await world.relinker().check(moving())

@@ -56,7 +56,7 @@ async def test_a_change_is_made_and_leaves_nothing_behind(world: World, name: st
 
 
 @pytest.mark.parametrize("name", CHANGES)
-async def test_power_cut_at_any_moment_it_is_wholly_done_or_wholly_undone(name: str) -> None:
+async def test_a_change_is_atomic_with_a_power_cut_at_any_moment(name: str) -> None:
     change, cut = CHANGES[name], 0
     while True:
         world = World()
@@ -90,14 +90,14 @@ async def test_a_link_that_does_not_come_up_is_taken_back(world: World) -> None:
     holds(world)
 
 
-async def test_a_node_that_does_not_follow_has_it_taken_back(world: World) -> None:
+async def test_the_change_is_undone_if_a_node_does_not_follow(world: World) -> None:
     world.late = ["n2"]
     with pytest.raises(KvorumError, match=r"corosync on n2 does not run version 6"):
         await world.relinker().carry_out(CHANGES["add"], "root@pam", world.log.append)
     assert world.now.with_version(5).text == OLD.text and world.store.read(FILE) is None
 
 
-async def test_stopped_by_the_user_it_is_taken_back(world: World) -> None:
+async def test_a_change_that_the_user_stops_is_undone(world: World) -> None:
     reached, go_on = asyncio.Event(), asyncio.Event()
 
     async def followed(version: int) -> list[str]:
@@ -138,7 +138,7 @@ async def test_the_last_link_between_two_nodes_is_not_removed(world: World) -> N
     await world.relinker().check(removed(OLD, 1))
 
 
-async def test_two_changes_at_once_are_one_and_a_refusal(world: World) -> None:
+async def test_the_second_of_two_concurrent_changes_is_refused(world: World) -> None:
     await world.store.write(FILE, UnderWay(CHANGES["add"], "n2").text())
     for attempt in (
         world.relinker().check(CHANGES["move"]),
@@ -149,7 +149,7 @@ async def test_two_changes_at_once_are_one_and_a_refusal(world: World) -> None:
     assert world.now.text == OLD.text
 
 
-async def test_what_a_node_left_that_is_off_is_ended_by_the_next(world: World) -> None:
+async def test_the_next_node_finishes_the_change_of_an_offline_node(world: World) -> None:
     change = CHANGES["move"]
     await world.store.write("corosync.conf", OLD.without_link(1).bumped().text)
     await world.store.write(FILE, UnderWay(change, "n2").text())

@@ -23,7 +23,9 @@ def request_() -> Request:
     return Request.make("home")
 
 
-def test_a_request_becomes_what_every_node_imports(authority: Authority, request_: Request) -> None:
+def test_a_request_becomes_the_bundle_that_every_node_imports(
+    authority: Authority, request_: Request
+) -> None:
     bundle = request_.bundle(authority.sign(request_.der))
     held = pkcs12.load_pkcs12(bundle.pair, None)
     assert held.cert is not None and held.cert.friendly_name == b"Cluster Cert"
@@ -33,7 +35,7 @@ def test_a_request_becomes_what_every_node_imports(authority: Authority, request
     assert bundle.digest != request_.bundle(Authority().sign(request_.der)).digest
 
 
-def test_what_does_not_belong_together_is_refused(authority: Authority, request_: Request) -> None:
+def test_certificates_that_do_not_match_are_refused(authority: Authority, request_: Request) -> None:
     signed = authority.sign(request_.der)
     with pytest.raises(KvorumError, match="belongs to another request"):
         Request.make("home").bundle(signed)

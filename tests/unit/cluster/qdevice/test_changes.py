@@ -125,7 +125,7 @@ MOMENTS = (
 )
 
 
-async def test_a_setup_is_in(world: World) -> None:
+async def test_a_setup_adds_the_device(world: World) -> None:
     log: list[str] = []
     await setup(world.changer, world, DEVICE, KNOWN_HOST, True, log.append, REQUEST)
     assert log == list(SETUP.steps)
@@ -138,7 +138,7 @@ async def test_a_setup_is_in(world: World) -> None:
 
 
 @pytest.mark.parametrize("moment", MOMENTS)
-async def test_a_setup_that_fails_is_wholly_out_and_a_second_try_works(world: World, moment: str) -> None:
+async def test_a_failed_setup_is_fully_undone_and_a_second_try_works(world: World, moment: str) -> None:
     world.at = moment
     with pytest.raises(SequenceFailed, match=f"{moment} failed; (all|not all) changes were reverted"):
         await world.set_up()
@@ -189,7 +189,7 @@ async def test_a_setup_that_loses_quorum_waits_for_it_to_be_set_back(world: Worl
     assert not world.has_device and not world.has_certificates
 
 
-async def test_a_device_whose_vote_is_needed_takes_quorum_with_it_when_it_is_set_up_anew(
+async def test_setting_up_a_needed_device_again_waits_for_quorum(
     world: World,
 ) -> None:
     await world.set_up()
@@ -210,7 +210,7 @@ async def test_a_removal_goes_on_without_a_node_that_died_in_it(world: World) ->
     assert world.changer.journal.load() is None, "a second try is not held up"
 
 
-async def test_an_anew_setup_that_fails_leaves_the_old_one(world: World) -> None:
+async def test_a_failed_repeated_setup_keeps_the_old_one(world: World) -> None:
     await world.set_up()
     before = [world.store.read(path) for path in (AUTHORITY_FILE, BUNDLE_FILE)]
     old = world.configuration.device
@@ -232,7 +232,7 @@ async def test_a_node_that_does_not_reach_qnetd_is_named_with_the_port(world: Wo
     assert not world.has_device
 
 
-async def test_a_removal_is_out(world: World) -> None:
+async def test_a_removal_removes_the_device(world: World) -> None:
     await world.set_up()
     log: list[str] = []
     await remove(world.changer, log.append)

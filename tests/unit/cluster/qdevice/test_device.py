@@ -60,7 +60,7 @@ def test_heuristics_may_be_run_at_changes_only() -> None:
     assert "exec_kvorum: /bin/true" in text and "mode: sync" in text
 
 
-def test_a_command_that_a_node_can_not_run_is_said(tmp_path: Path) -> None:
+def test_a_command_that_a_node_cannot_run_is_reported(tmp_path: Path) -> None:
     script = tmp_path / "reach"
     assert cannot_run("") == cannot_run("/bin/sh -c true") == ""
     assert cannot_run(f"{script} 10.0.0.254") == f"'{script}' does not exist"
@@ -85,14 +85,14 @@ def test_the_timeouts_fit_together() -> None:
         ("10.0.0.9", ["n1"], False, "n2 can't be prepared while offline"),
     ],
 )
-def test_what_stands_against_a_setup_is_a_sentence(
+def test_obstacles_to_a_setup_give_an_error_message(
     address: str, online: list[str], force: bool, sentence: str
 ) -> None:
     with pytest.raises(Conflict, match=sentence):
         check_setup(cluster(2), address, online, force=force)
 
 
-def test_what_is_only_doubtful_is_a_warning_with_force() -> None:
+def test_a_doubtful_setup_is_only_a_warning_with_force() -> None:
     there = with_device(cluster(2), Device("10.0.0.8", "ffsplit", 1))
     with pytest.raises(Conflict, match=r"already has a QDevice at 10\.0\.0\.8"):
         check_setup(there, "10.0.0.9", ["n1", "n2"], force=False)
@@ -107,7 +107,7 @@ def test_an_odd_count_and_unequal_votes_are_warned_about() -> None:
     assert "different numbers of votes" in advice(cluster(2, votes=2), "ffsplit")[0]
 
 
-def test_a_device_that_no_longer_suits_the_nodes_is_said() -> None:
+def test_a_device_that_no_longer_suits_the_nodes_is_reported() -> None:
     assert misfit(cluster(2)) == ""
     two = with_device(cluster(2), Device("10.0.0.9", "ffsplit", 1))
     assert misfit(two) == ""

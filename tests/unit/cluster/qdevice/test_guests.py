@@ -39,7 +39,7 @@ def test_a_guest_is_known_by_its_hardware_address_or_its_configured_one(
     assert guest_with(known, GUESTS) == guest
 
 
-def test_the_kernel_says_which_hardware_an_address_has(tmp_path: Path) -> None:
+def test_the_mac_of_an_address_is_read_from_the_kernel(tmp_path: Path) -> None:
     arp = tmp_path / "arp"
     assert look("10.0.0.7", arp) == Known(frozenset({"10.0.0.7"})), "no table, no hardware"
     arp.write_text(ARP)
@@ -49,7 +49,7 @@ def test_the_kernel_says_which_hardware_an_address_has(tmp_path: Path) -> None:
         assert look(nobody, arp) == Known(frozenset())
 
 
-async def test_the_store_and_etc_pve_say_the_same(tmp_path: Path) -> None:
+async def test_the_store_and_etc_pve_give_the_same_result(tmp_path: Path) -> None:
     store = MemoryStore("n1")
     for guest, text in GUESTS:
         path = f"nodes/{guest.node}/qemu-server/{guest.vmid}.conf"
@@ -62,7 +62,7 @@ async def test_the_store_and_etc_pve_say_the_same(tmp_path: Path) -> None:
     assert node_of_guest_at("10.0.0.5", tmp_path, 5) == ""
 
 
-def test_what_hangs_holds_nobody_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_hanging_lookup_blocks_no_caller(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     hang = threading.Event()
     monkeypatch.setattr("kvorum.cluster.qdevice.guests.look", lambda address: hang.wait(20))
     assert node_of_guest_at("10.0.0.9", tmp_path, 0.05) == ""

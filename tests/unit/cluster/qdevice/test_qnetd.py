@@ -47,7 +47,7 @@ async def test_a_qnetd_that_is_off_serves_nobody_and_is_started() -> None:
     assert await host.served("home") == 2
 
 
-async def test_a_masked_qnetd_is_a_sentence_with_what_to_do() -> None:
+async def test_a_masked_qnetd_is_reported_with_the_remedy() -> None:
     host = QnetdHost(Machine("masked"))
     with pytest.raises(KvorumError, match="run 'systemctl unmask corosync-qnetd' there"):
         await host.check_startable()
@@ -60,7 +60,7 @@ async def test_a_qnetd_that_does_not_start_names_its_journal() -> None:
         await QnetdHost(Machine("broken")).start()
 
 
-async def test_a_qnetd_with_new_certificates_begins_anew() -> None:
+async def test_a_qnetd_with_new_certificates_is_restarted() -> None:
     machine = Machine("running")
     machine.made = True
     await QnetdHost(machine).start()

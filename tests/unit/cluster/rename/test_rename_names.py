@@ -41,14 +41,14 @@ CASES = {
 
 
 @pytest.mark.parametrize("path", CASES)
-def test_a_file_names_the_node_anew(path: str) -> None:
+def test_files_get_the_nodes_new_name(path: str) -> None:
     before, after = CASES[path]
     assert renamed(path, before, "n3", "hp") == after
     assert renamed(path, after, "hp", "n3") == before
     assert renamed(path, before, "n4", "hp") == before
 
 
-def test_has_state_and_join_tokens_name_it_anew() -> None:
+def test_ha_state_and_join_tokens_get_the_new_name() -> None:
     status = {"node_status": {"n3": "online"}, "service_status": {"vm:1": {"node": "n3", "uid": "n3x"}}}
     changed = json.loads(renamed("ha/manager_status", json.dumps(status), "n3", "hp"))
     assert changed == {
@@ -66,7 +66,7 @@ def test_etc_hosts_keeps_addresses_domains_comments_and_other_names() -> None:
     )
 
 
-def test_a_former_name_leads_to_the_present_one_until_it_is_taken_anew() -> None:
+def test_a_former_name_leads_to_the_present_one_until_it_is_reused() -> None:
     text = with_former("[]", FormerName("n3", "hp", 1, "root@pam"))
     text = with_former(text, FormerName("hp", "server", 2, "root@pam"))
     assert present_name(text, "n3") == present_name(text, "hp") == "server"
@@ -114,11 +114,11 @@ def facts(**changed: object) -> Facts:
         (facts(running=["qmstart 100"]), "hp", "tasks are running on node 'n3'"),
     ],
 )
-def test_what_stands_in_the_way_is_said(seen: Facts, new: str, sentence: str) -> None:
+def test_obstacles_to_a_rename_are_reported(seen: Facts, new: str, sentence: str) -> None:
     assert sentence in "\n".join(rename_refusals(TWO, seen, new))
 
 
-def test_all_is_said_at_once_and_a_free_name_is_taken() -> None:
+def test_all_obstacles_are_reported_at_once_and_a_free_name_is_accepted() -> None:
     assert rename_refusals(TWO, facts(), "hp") == [] == rename_refusals(None, facts(online=["n3"]), "hp")
     assert rename_refusals(TWO, facts(online=["n3"]), "hp", force=True) == []
     assert len(rename_refusals(TWO, facts(online=["n3"], migrating=["1"], running=["x"]), "n1")) == 4

@@ -192,7 +192,7 @@ def is_called(world: World, name: str) -> bool:
     return True
 
 
-async def test_a_node_is_called_anew_with_all_that_is_its_own(world: World) -> None:
+async def test_a_node_is_renamed_with_all_its_files(world: World) -> None:
     certificate = world.store.read("nodes/n3/pve-ssl.pem")
     await rename_node(world.what(), "hp", "root@pam", world.log.append)
     assert world.log == list(RENAME.steps)

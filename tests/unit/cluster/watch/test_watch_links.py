@@ -34,12 +34,12 @@ def test_loss_is_counted_over_the_last_minute_alone() -> None:
     assert measured(samples)[0].loss_percent == pytest.approx(100 * (286 - 1 - 268) / 286, abs=0.1)
 
 
-def test_of_a_few_pings_nothing_is_told() -> None:
+def test_too_few_pings_give_no_loss_figure() -> None:
     assert measured((sample(0, 0, 0),))[0].loss_percent is None
     assert measured((sample(0, 0, 0), sample(10, 20, 0)))[0].loss_percent is None
 
 
-def test_counters_that_began_anew_are_not_subtracted() -> None:
+def test_counters_that_were_reset_are_not_subtracted() -> None:
     """Corosync was restarted, so a difference from its earlier counters is meaningless."""
     samples = (sample(0, 5000, 5000), sample(10, 10, 10), sample(60, 110, 100))
     assert measured(samples)[0].loss_percent == pytest.approx(9.0, abs=0.1)
@@ -66,11 +66,11 @@ def test_a_trouble_begins_at_one_limit_and_ends_at_another(
     assert troubles([now], {2}, had) == found
 
 
-def test_of_a_node_that_is_away_quorum_speaks() -> None:
+def test_an_offline_node_gives_no_link_warning() -> None:
     assert troubles([state(None, connected=False)], set(), (DOWN,)) == frozenset()
 
 
-def test_the_sentence_names_the_link_and_what_comes_of_it() -> None:
+def test_the_warning_names_the_link_and_its_consequence() -> None:
     assert sentence(DOWN, state(connected=False), ("n1", "n2"), 2).startswith(
         "Link 0 between n1 and n2 is down: Corosync uses the other links"
     )

@@ -83,7 +83,7 @@ async def told(ctx: Context) -> LinksRow:
     return await link_status(ctx, NoParameters())
 
 
-async def test_links_and_clocks_are_told_to_all(two: tuple[Context, Clock]) -> None:
+async def test_links_and_clocks_are_published_to_all_nodes(two: tuple[Context, Clock]) -> None:
     ctx, clock = two
     counters = Counters()
     it = Watcher(ctx.store, count=counters, port=clock.port)
@@ -101,7 +101,7 @@ async def test_links_and_clocks_are_told_to_all(two: tuple[Context, Clock]) -> N
     assert clock.asked == 3  # once a minute, however often the links are checked
 
 
-async def test_what_is_wrong_is_said_once_and_so_is_its_end(two: tuple[Context, Clock]) -> None:
+async def test_a_problem_and_its_end_are_each_reported_once(two: tuple[Context, Clock]) -> None:
     ctx, clock = two
     counters, notes = Counters(), []
     clock.ahead = 300
@@ -120,7 +120,7 @@ async def test_what_is_wrong_is_said_once_and_so_is_its_end(two: tuple[Context, 
     assert (await told(ctx))["warnings"] == []
 
 
-async def test_a_peer_that_is_no_node_of_ours_is_not_believed(
+async def test_an_unlisted_peer_is_not_trusted(
     two: tuple[Context, Clock], caplog: pytest.LogCaptureFixture
 ) -> None:
     ctx, clock = two
@@ -131,7 +131,7 @@ async def test_a_peer_that_is_no_node_of_ours_is_not_believed(
     assert report.clocks == () and clock.asked == 0
 
 
-async def test_without_corosync_nothing_is_told_of_links(two: tuple[Context, Clock]) -> None:
+async def test_without_corosync_no_links_are_reported(two: tuple[Context, Clock]) -> None:
     ctx, clock = two
     counters = Counters()
     it = Watcher(ctx.store, count=counters, port=clock.port)
