@@ -4,7 +4,7 @@ Both move the test guest back and forth between the same two nodes, alternately 
 devices and a disk in the shared directory; the bare script has no cluster to update. Rounds alternate between
 TLS (``secure``, the default for users) and no TLS (``insecure``).
 
-Measured in the same way for both:
+Both guests get the same requests, and are measured in the same way:
 - ``standstill_ms``: from QEMU's STOP event at the source to its RESUME event at the target
 - ``longest_echo_gap_ms``: the longest time without an answer to a hundred echo requests a second
 - ``frames_ms``: from the last answer before this gap until the first request reaches the target node
@@ -18,6 +18,7 @@ import itertools
 import json
 import secrets
 import shutil
+import statistics
 import subprocess
 import sys
 import threading
@@ -60,6 +61,10 @@ class Figures:
     def add(self, name: str, value_ms: float) -> None:
         """Note one value."""
         self._series.setdefault(name, []).append(value_ms)
+
+    def quartiles(self, name: str) -> list[float]:
+        """Returns the three quartiles of a series."""
+        return [round(each, 1) for each in statistics.quantiles(self._series[name])]
 
     def medians(self) -> dict[str, float]:
         """The median of each series."""
@@ -222,52 +227,54 @@ def main(rounds: str = str(ROUNDS)) -> None:
     measured = {kind: {"ours": Figures(), "baseline": Figures()} for kind in ("secure", "insecure")}
     with ExitStack() as stack:
         guest = Demonstration.create(stage)
-        place = {"ours": here, "bare": here}
+        place = {"ours": here, "baseline": here}
         stack.callback(lambda: guest.remove(place["ours"]))
         baseline = Bare(stage)
         baseline.launch(here)
-        stack.callback(lambda: baseline.quit(place["bare"]))
-        watches = stack.enter_context(guest.watched())
-        guest.start(watches)
+        stack.callback(lambda: baseline.quit(place["baseline"]))
+        stage.run(here, "qm", "start", str(guest.vmid))
         pair = (here, there)
         of_bare = stack.enter_context(
             Standstill(stage, {node: f"{baseline.socket(node)}.mon" for node in pair})
         )
         of_ours = stack.enter_context(Standstill(stage, dict.fromkeys(pair, guest.monitor)))
         frames = stack.enter_context(Frames(stage, pair))
-        echo = EchoWatch(stage.lab, address_of(MAC))
-        stack.enter_context(echo)
-        if not echo.first_answer.wait(BOOT_TIMEOUT_S):
-            sys.exit(f"the bare guest did not answer within {BOOT_TIMEOUT_S:g} s")
+
+        def move_ours(source: str, target: str, *, tls: bool) -> dict[str, float]:
+            began, kind = time.monotonic(), "secure" if tls else "insecure"
+            stage.run(
+                source, "qm", "migrate", str(guest.vmid), target, "--online", "1", "--migration_type", kind
+            )
+            return {"total_ms": (time.monotonic() - began) * 1000}
+
+        movers = {
+            "baseline": (baseline.migrate, address_of(MAC), of_bare),
+            "ours": (move_ours, guest.address, of_ours),
+        }
         for kind in (*measured,) * int(rounds):
             for source, target in ((here, there), (there, here)):
-                bare, ours = measured[kind]["baseline"], measured[kind]["ours"]
-                # Wait as long as before our migration: in a VM, recently freed memory is faster to allocate.
-                time.sleep(AROUND_S)
-                of_bare.begin()
-                since = time.monotonic()
-                for name, value in baseline.migrate(source, target, tls=kind == "secure").items():
-                    bare.add(name, value)
-                bare.add("standstill_ms", of_bare.end_ms())
-                place["bare"] = target
-                time.sleep(AROUND_S)
-                for name, value in frames.gap(echo, address_of(MAC), target, since).items():
-                    bare.add(name, value)
-                of_ours.begin()
-                since = time.monotonic()
-                leg = guest.migrate(source, target, watches, "--migration_type", kind)
-                if leg.error:
-                    sys.exit(f"our migration from {source} to {target} failed: {leg.error}")
-                place["ours"] = target
-                ours.add("total_ms", leg.duration_s * 1000)
-                ours.add("standstill_ms", of_ours.end_ms())
-                for name, value in frames.gap(watches.echo, guest.address, target, since).items():
-                    ours.add(name, value)
+                for side, (move, address, standstill) in movers.items():
+                    # The other guest gets no requests meanwhile: answering them takes a third of a processor.
+                    with EchoWatch(stage.lab, address) as echo:
+                        if not echo.first_answer.wait(BOOT_TIMEOUT_S):
+                            sys.exit(f"the guest at {address} did not answer within {BOOT_TIMEOUT_S:g} s")
+                        time.sleep(AROUND_S)
+                        standstill.begin()
+                        since = time.monotonic()
+                        found = move(source, target, tls=kind == "secure")
+                        place[side] = target
+                        found["standstill_ms"] = standstill.end_ms()
+                        time.sleep(AROUND_S)
+                        for name, value in (found | frames.gap(echo, address, target, since)).items():
+                            measured[kind][side].add(name, value)
     shown = {}
     for kind, sides in measured.items():
         ours, bare = sides["ours"].medians(), sides["baseline"].medians()
         more = {name: ratio(ours[name], bare[name]) for name in bare if name in ours}
         shown[kind] = {"ours": ours, "baseline": bare, "ratio": more}
+        shown[kind]["gap_quartiles"] = {
+            side: figures.quartiles("longest_echo_gap_ms") for side, figures in sides.items()
+        }
     show("migration", unit="ms", rounds=int(rounds) * 2, **shown)
 
 

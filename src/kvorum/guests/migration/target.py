@@ -31,6 +31,7 @@ from kvorum.guests.migration.request import Answer, Request, beside, moved_text
 from kvorum.guests.migration.session import Session
 from kvorum.guests.qemu.disks import node_name
 from kvorum.guests.qemu.guest import RunningGuest
+from kvorum.guests.qemu.nic import announce
 from kvorum.storage import Storages
 from kvorum.store import Expect, Write
 
@@ -186,20 +187,18 @@ class Incoming:
             with contextlib.suppress(GuestLocked):  # a long operation has begun before; it needs no clean-up
                 await held.enter_async_context(self._manager.exclusive(vmid, "complete its migration"))
             await self._clean_up(session)
+        if session.guest is not None and session.request.online:
+            await announce.repeat(session.guest)
         if session.volumes and session.request.online:
             await self._manager.trim(vmid, log.info)
 
     async def _clean_up(self, session: Session) -> None:
-        """Remove what only the migration needed, and announce the guest's address if it runs."""
+        """Remove what only the migration needed."""
         guest = session.guest
         if guest is not None and session.request.online:
             for key in beside(session.request):
                 with contextlib.suppress(QmpError):
                     await guest.monitor.execute("blockdev-del", {"node-name": node_name(key)})
-            with contextlib.suppress(KvorumError):
-                await guest.monitor.execute(
-                    "announce-self", {"initial": 50, "max": 550, "rounds": 5, "step": 100}
-                )
             with contextlib.suppress(KvorumError):
                 guest.config = self._manager.registry.config(guest.vmid)
         elif guest is not None:

@@ -7,6 +7,7 @@ the target earlier wait in the tap, and the guest answers them when it runs.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import fcntl
 import os
@@ -14,8 +15,12 @@ import struct
 from collections.abc import Mapping
 
 from kvorum.guests.config import Nic
+from kvorum.guests.errors import GuestError
+from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.nic.arguments import Link
 
+REPEAT_AFTER_S = 0.4
+"""The guest first answers the frames that have waited. An announcement is work for its driver, too."""
 _TUNGETVNETHDRSZ = 0x800454D7  # linux/if_tun.h
 _BROADCAST = b"\xff" * 6
 _RARP, _ETHERNET, _IPV4, _REVERSE_REQUEST = 0x8035, 1, 0x0800, 3
@@ -54,3 +59,14 @@ class Announcer:
         """Release the taps. Can be called again."""
         while self._taps:
             os.close(self._taps.popitem()[0])
+
+
+async def repeat(guest: RunningGuest) -> None:
+    """Have QEMU and the guest announce the cards again, in case the guest was resumed after QEMU's series."""
+    if any(nic.bridge for nic in guest.config.nics.values()):
+        await asyncio.sleep(REPEAT_AFTER_S)
+        with contextlib.suppress(GuestError):
+            if guest.status == "running":
+                await guest.monitor.execute(
+                    "announce-self", {"initial": 50, "max": 550, "rounds": 5, "step": 100}
+                )
