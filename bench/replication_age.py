@@ -1,7 +1,8 @@
 """Measures replication on a schedule, on the three nodes of a running lab without other replicas.
 
 ``oldest_s`` is the greatest age of a newest restore point: for one guest every second, and for 20 guests
-every 5 s. Each guest rewrites 1 MiB of its disk all the time.
+every 5 s. Each guest writes 16 KiB 18 times a second, at random places of 1 MiB. ``daemons_percent`` is the
+share of one processor that Kvorum's daemons use meanwhile, on all nodes together.
 
 ``write_p99_ms`` is the write latency of a guest that writes 16 KiB 73 times a second at random places of
 64 MiB: without replication, and by turns while its job runs without a break, at 2 MB/s.
@@ -16,6 +17,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import psutil
 from boot_sectors import mixed_sector
 from figures import median, ratio, show
 
@@ -23,6 +25,8 @@ from kvorum.lab import Lab
 from kvorum.lab.demo import SHARED_MOUNT, Stage
 
 SCRIPTS = Path(__file__).with_name("replication_node")
+DAEMON = ["/usr/lib/kvorum/bin/python", "-I", "-m"]
+"""The command line of each daemon on a node begins like this."""
 FIRST, MIB, PERIOD_S, ROUNDS = 7700, 1 << 20, 20, 3
 
 
@@ -55,15 +59,26 @@ def replicated(stage: Stage, number: int, data_mib: int, requests: int) -> Itera
             time.sleep(0.1)  # the target removes the job after its replica
 
 
-def oldest_s(stage: Stage, guests: int, every_s: int) -> float:
+def daemons_s() -> float:
+    """Returns the processor time that Kvorum's daemons have used on all nodes."""
+    found = psutil.process_iter(["cmdline", "cpu_times"])
+    ours = [each.info["cpu_times"] for each in found if (each.info["cmdline"] or [])[:3] == DAEMON]
+    return sum(times.user + times.system for times in ours)
+
+
+def on_schedule(stage: Stage, guests: int, every_s: int) -> dict[str, float]:
     """Returns the greatest age of a newest restore point."""
     with contextlib.ExitStack() as stack:
-        for job in [stack.enter_context(replicated(stage, number, 1, 2)) for number in range(guests)]:
+        for job in [stack.enter_context(replicated(stage, number, 1, 1)) for number in range(guests)]:
             stage.run(stage.nodes[0], "pvesr", "update", job, "--schedule", f"*:*:0/{every_s}")
         time.sleep(2 * every_s + 2)
+        before, began = daemons_s(), time.monotonic()
         with ThreadPoolExecutor() as threads:
-            ages = threads.map(lambda node: measured(stage, node, "ages.py", 2 * PERIOD_S), stage.nodes)
-            return round(max(ages), 2)
+            oldest = max(
+                threads.map(lambda node: measured(stage, node, "ages.py", 2 * PERIOD_S), stage.nodes)
+            )
+        share = (daemons_s() - before) / (time.monotonic() - began)
+        return {"oldest_s": round(oldest, 2), "daemons_percent": round(share * 100, 1)}
 
 
 def write_p99_ms(stage: Stage) -> dict[str, float | None]:
@@ -87,8 +102,8 @@ def main() -> None:
     """Print the figures."""
     stage = Stage(Lab())
     stage.form_cluster()
-    ages = {"one_every_second": oldest_s(stage, 1, 1), "twenty_every_5_s": oldest_s(stage, 20, 5)}
-    show("replication_age", oldest_s=ages, write_p99_ms=write_p99_ms(stage))
+    one, twenty = on_schedule(stage, 1, 1), on_schedule(stage, 20, 5)
+    show("replication_age", one_every_second=one, twenty_every_5_s=twenty, write_p99_ms=write_p99_ms(stage))
 
 
 if __name__ == "__main__":

@@ -9,6 +9,8 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Collection, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 from kvorum.guests.point_in_time import Extent, NbdClient, PointDisk
@@ -16,6 +18,8 @@ from kvorum.guests.point_in_time import Extent, NbdClient, PointDisk
 PIECE_BYTES = 1 << 20
 THREADS = 2
 """The number of threads that copy each disk."""
+MOST_THREADS = 8
+"""The number of threads for all disks of a guest."""
 WRITES = 8
 """The number of pieces that are being written at the same time."""
 
@@ -47,21 +51,26 @@ async def copy(
     The disks are made durable, except for ``synced``, for which the target does this.
     """
     shares = [(disk, share) for key, disk in disks.items() for share in shared_out(extents[key], THREADS)]
+    # A copy can take hours. In the event loop's few threads, it would keep all other operations waiting.
+    threads, loop = ThreadPoolExecutor(MOST_THREADS, "replication"), asyncio.get_running_loop()
     copies = (
-        asyncio.to_thread(_copy, disk, target, share, pace, flush=disk.key not in synced)
-        for disk, share in shares
+        partial(_copy, disk, target, share, pace, flush=disk.key not in synced) for disk, share in shares
     )
-    return sum(await asyncio.gather(*copies))
+    try:
+        return sum(await asyncio.gather(*(loop.run_in_executor(threads, each) for each in copies)))
+    finally:
+        threads.shutdown(wait=False, cancel_futures=True)
 
 
 def shared_out(extents: Sequence[Extent], threads: int) -> list[list[Extent]]:
-    """Split ranges into pieces and distribute them to the threads. No thread's list is empty. Pure."""
+    """Split ranges into pieces, and distribute them to as many threads as they can keep busy. Pure."""
     pieces = [
         Extent(at, min(PIECE_BYTES, extent.offset + extent.length - at), True)
         for extent in extents
         for at in range(extent.offset, extent.offset + extent.length, PIECE_BYTES)
     ]
-    return [pieces[first::threads] for first in range(min(threads, len(pieces)))]
+    used = min(threads, -(-sum(piece.length for piece in pieces) // PIECE_BYTES))
+    return [pieces[first::used] for first in range(used)]
 
 
 def _copy(disk: PointDisk, target: Path, wanted: Sequence[Extent], pace: Pace, *, flush: bool) -> int:

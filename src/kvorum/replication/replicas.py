@@ -103,6 +103,8 @@ class Replicas:
         """The restore points whose snapshots have to be removed."""
         self._held: Counter[tuple[str, str]] = Counter()
         """The number of readers of each restore point, by job and id."""
+        self._written: dict[str, Replica] = {}
+        """The records that this object has written. A run needs its record many times."""
 
     def read(self, job: str) -> Replica | None:
         """Return the record of a job. Raises ``ReplicationError`` if it can't be read. Blocks."""
@@ -114,13 +116,17 @@ class Replicas:
                 f"{error}"
             ) from error
 
+    async def current(self, job: str) -> Replica | None:
+        """Return the record of a job like ``read``, without blocking."""
+        return self._written.get(job) or await asyncio.to_thread(self.read, job)
+
     def all(self) -> list[Replica]:
         """Return all records that can be read. Blocks."""
         return [each for _, each in read_all(self._folder, Replica) if isinstance(each, Replica)]
 
     async def is_ready(self, guest: Replica, disks: Mapping[str, Disk]) -> bool:
         """Return whether ``begin`` will change no volume, so that they may stay open."""
-        found = await asyncio.to_thread(self.read, guest.job)
+        found = await self.current(guest.job)
         if found is None or guest.job not in self._tidied or not _is_of(found, guest):
             return False
         return {key: size for key, (_, size) in found.volumes.items()} == _sizes(disks)
@@ -131,7 +137,7 @@ class Replicas:
         Returns the record, and the disks whose volumes are empty. Raises ``KvorumError``.
         """
         job, sizes = guest.job, _sizes(disks)
-        found = await asyncio.to_thread(self.read, job)
+        found = await self.current(job)
         if found is not None and not _is_of(found, guest):
             await self.remove(job)  # another guest had the same id
             found = None
@@ -195,7 +201,7 @@ class Replicas:
 
         Raises ``KvorumError``.
         """
-        now = await asyncio.to_thread(self.read, job)
+        now = await self.current(job)
         if now is None or job not in self._begun:
             raise ReplicationError(f"replication job {job}: no transfer is in progress")
         held = [id for (each, id), readers in self._held.items() if each == job and readers]
@@ -218,7 +224,7 @@ class Replicas:
 
         If this is interrupted, the next ``begin`` does it.
         """
-        now, expired = await asyncio.to_thread(self.read, job), self._expired.pop(job, None)
+        now, expired = await self.current(job), self._expired.pop(job, None)
         if now is None or expired is None:
             return
         opened = frozenset[str]() if inside is None else inside.keys & now.volumes.keys()
@@ -243,7 +249,7 @@ class Replicas:
 
         The next run finds the differences. Raises ``KvorumError``.
         """
-        if await asyncio.to_thread(self.read, job) is not None:
+        if await self.current(job) is not None:
             raise ReplicationError(f"replication job {job} already has a replica on this node")
         now = Replica(job=job, vmid=vmid, guest=guest, uuid=uuid)
 
@@ -264,7 +270,7 @@ class Replicas:
 
     async def forget_sizes(self, job: str) -> None:
         """Record that volumes were rolled back, perhaps to a smaller size, which the next run corrects."""
-        now = await asyncio.to_thread(self.read, job)
+        now = await self.current(job)
         if now is not None:
             volumes = {key: (volume, 0) for key, (volume, _) in now.volumes.items()}
             await self._write(msgspec.structs.replace(now, volumes=volumes))
@@ -273,13 +279,14 @@ class Replicas:
         """Remove a job's volumes and its record. Raises ``KvorumError``, and can be repeated."""
         if any(readers for (each, _), readers in self._held.items() if each == job):
             raise ReplicationError(f"replication job {job}: a restore point is being read; try again later")
-        found = await asyncio.to_thread(self.read, job)
+        found = await self.current(job)
         if found is not None:
             await self._write(
                 msgspec.structs.replace(found, points=(), volumes={})
             )  # no run may start from it
             for volume in found.made:
                 await self._volumes.free(volume)
+            self._written.pop(job, None)
             await asyncio.to_thread(self._record(job).remove)
 
     async def _tidy(self, now: Replica) -> Replica:
@@ -304,12 +311,14 @@ class Replicas:
         self.changed.set()
 
     def _write_blocking(self, now: Replica) -> None:
+        self._written.pop(now.job, None)
         try:
             self._record(now.job).write(now)
         except OSError as error:
             raise ReplicationError(
                 f"can't write the record of replication job {now.job} to '{self._folder}': {error.strerror}"
             ) from error
+        self._written[now.job] = now
 
     def _record(self, job: str) -> Intent[Replica]:
         return Intent(self._folder / f"{job}{SUFFIX}", Replica)

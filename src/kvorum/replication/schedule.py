@@ -12,6 +12,7 @@ pauses start at 5 s again.
 from __future__ import annotations
 
 import datetime
+import functools
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
@@ -109,7 +110,8 @@ def step(state: State, event: Event, now: float) -> tuple[State, tuple[str, ...]
     # A clock that was set back must not make a job wait until the former time.
     for id, job in jobs.items():
         if job.due is not None and not job.running and job.due > now:
-            jobs[id] = replace(job, due=min(job.due, max(_following(job.event, now) or job.due, _retry(job))))
+            latest = max(_following(job.event, now) or job.due, _retry(job))
+            jobs[id] = replace(job, due=latest) if latest < job.due else job
     free = MOST_AT_ONCE - sum(job.running for job in jobs.values())
     waiting = [(job.due, id) for id, job in jobs.items() if not job.running and job.due is not None]
     started = tuple(id for due, id in sorted(waiting)[: max(0, free)] if due <= now)
@@ -121,8 +123,10 @@ def step(state: State, event: Event, now: float) -> tuple[State, tuple[str, ...]
 
 def _configured(jobs: Mapping[str, Job], wanted: Mapping[str, CalendarEvent], now: float) -> dict[str, Job]:
     """Return the configured jobs. A removed job that is still running is kept until it ends."""
-    kept = {id: job for id, job in jobs.items() if id in wanted or job.running}
-    found = {id: replace(job, removed=id not in wanted) for id, job in kept.items()}
+    found = {id: job for id, job in jobs.items() if id in wanted or job.running}
+    for id, job in found.items():
+        if job.removed == (id in wanted):
+            found[id] = replace(job, removed=id not in wanted)
     for id, event in wanted.items():
         if id not in found:
             found[id] = Job(event, now)  # its first restore point is missing, so it is due now
@@ -157,5 +161,10 @@ def _retry(job: Job) -> float:
 
 
 def _following(event: CalendarEvent, now: float) -> float | None:
-    found = event.next_after(datetime.datetime.fromtimestamp(now))
+    return _after_second(event, int(now))
+
+
+@functools.lru_cache(maxsize=32)  # each step asks for each job, and many jobs have the same schedule
+def _after_second(event: CalendarEvent, second: int) -> float | None:
+    found = event.next_after(datetime.datetime.fromtimestamp(second))
     return found.timestamp() if found is not None else None

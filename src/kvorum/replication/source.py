@@ -63,6 +63,8 @@ class Sender:
         self._peers = peers
         self.folder = run
         self._connections = Connections(run)
+        self._sent: dict[tuple[str, str], str] = {}
+        """The restore point of each job's last run, by job and target. Missing if that run has failed."""
 
     async def close(self) -> None:
         """Close the connections to the targets."""
@@ -80,7 +82,7 @@ class Sender:
                 f"VM {job.vmid} has no disk to replicate: all disks are on shared storages or have "
                 "replicate=0"
             )
-        base = await self._newest(job)
+        base = self._sent.pop((job.id, job.target), "") or await self._newest(job)
         with contextlib.ExitStack() as left:
             async with self._points.take(
                 job.vmid, f"replication to {job.target}", log,
@@ -105,6 +107,7 @@ class Sender:
                 completing = asyncio.create_task(complete, name=f"restore point {point.id}")
                 left.callback(completing.cancel)
             await completing
+        self._sent[job.id, job.target] = point.id
         log.line(f"restore point of {time.strftime('%F %T', time.localtime(point.at))} is complete")
         return Sent(point.at, total, point.id)
 

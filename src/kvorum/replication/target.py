@@ -280,7 +280,7 @@ class Receiver:
         Raises ``ReplicationError`` if the guest has continued from the replica, because the volumes are then
         its disks.
         """
-        replica = await asyncio.to_thread(self.replicas.read, job)
+        replica = await self.replicas.current(job)
         file = self._store.read(config_path(self._store.node, replica.vmid)) if replica else None
         if replica and file and any(volume in file.text for volume in replica.made):
             raise ReplicationError(

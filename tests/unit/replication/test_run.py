@@ -6,8 +6,10 @@ import asyncio
 import random
 import shutil
 import subprocess
+import threading
 import uuid
 from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import guests_world
@@ -20,6 +22,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.change import Changes
 from kvorum.replication import remote, target
+from kvorum.replication.copying import Pace
 from kvorum.replication.source import differing
 from kvorum.replication.target import DIGEST_BYTES, Request
 
@@ -88,6 +91,27 @@ async def test_a_target_that_dies_while_data_flow_ends_the_run_alone(replication
         await run
     await replication.write(7, at_mib=9)
     assert replication.replica().newest is None
+
+
+async def test_a_slow_copy_leaves_the_event_loops_threads_to_other_operations(
+    replication: Replication, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    loop, copying, may_end = asyncio.get_running_loop(), asyncio.Event(), threading.Event()
+    loop.set_default_executor(ThreadPoolExecutor(2))
+
+    def wait(pace: Pace, size: int) -> None:
+        loop.call_soon_threadsafe(copying.set)
+        may_end.wait()
+
+    monkeypatch.setattr(Pace, "wait", wait)
+    run = asyncio.create_task(replication.run())
+    await copying.wait()
+    try:
+        async with asyncio.timeout(30):
+            await replication.source.storages.get("local").allocate(101, MIB, "raw")
+    finally:
+        may_end.set()
+        await run
 
 
 async def test_data_that_were_lost_with_their_server_are_in_no_restore_point(
