@@ -6,13 +6,18 @@ machine's process namespace that reaps it and returns its exit status: timeout(1
 
 nsenter(1) can't be that parent, because it stops when its child is stopped. systemd-shutdown stops every
 process in the machine, and its signal to continue would not reach nsenter.
+
+A chain of small programs enters the machine. Doing it in Python would need a fork of the caller for each
+command, which is slow if the caller is as large as a test run.
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
 import subprocess
-from collections.abc import Callable, Sequence
+from collections.abc import Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import IO
 
@@ -29,8 +34,21 @@ ENVIRONMENT = {
 }
 """The environment of a command in a machine, besides TERM."""
 
-_REAPER = ("timeout", "--foreground", "0", "setpriv", "--pdeathsig", "TERM", "--")
-"""Waits for the command, and passes signals and its exit status on. The command ends with it."""
+_JOIN = ("sh", "-c", 'echo 0 >"$0" && unset PWD && exec "$@"')
+"""Joins the control group whose ``cgroup.procs`` is the next word, and becomes the program after that."""
+_ENTER = (
+    "nsenter", "--no-fork", "--wdns=/root", "--mount=ns/mnt", "--cgroup=ns/cgroup", "--uts=ns/uts",
+    "--ipc=ns/ipc", "--pid=ns/pid", "--net=ns/net", "--",
+)  # fmt: skip
+"""Enters the namespaces of the process whose directory in /proc is the current one.
+
+A machine has no user namespace, because root in the lab's nodes must be real root.
+"""
+_REAPER = ("timeout", "--foreground", "0", "setpriv", "--bounding-set=-sys_time", "--pdeathsig", "TERM", "--")
+"""Waits for the command, and passes signals and its exit status on. The command ends with it.
+
+The command can't set the clock, which is the host's.
+"""
 
 Stream = int | IO[bytes] | None
 
@@ -47,20 +65,24 @@ def start(
     With a ``group``, the command runs in /root, in all the machine's namespaces and in that control group.
     Without one, it only enters the network namespace. Raises ``NotEntered`` or ``OSError``.
     """
-    environment = dict(ENVIRONMENT, TERM=os.environ.get("TERM", "dumb")) if group else None
-    try:
+    if group is None:
+        try:
+            return subprocess.Popen(
+                argv, stdin=stdin, stdout=stdout, stderr=stderr, preexec_fn=partial(_enter_network, init)
+            )
+        except subprocess.SubprocessError as error:  # Python reports failures before the exec only like this
+            if is_there(init):
+                raise OSError(f"its network namespace can't be entered ({error})") from error
+            raise NotEntered from error
+    with _directory_of(init) as directory:
         return subprocess.Popen(
-            [*_REAPER, *argv] if group else argv,
+            [*_JOIN, str(group.path / "cgroup.procs"), *_ENTER, *_REAPER, *argv],
             stdin=stdin,
             stdout=stdout,
             stderr=stderr,
-            env=environment,
-            preexec_fn=_entering(init, group),
+            env=dict(ENVIRONMENT, TERM=os.environ.get("TERM", "dumb")),
+            cwd=f"/proc/self/fd/{directory}",
         )
-    except subprocess.SubprocessError as error:  # Python reports failures before the exec only like this
-        if is_there(init):
-            raise OSError(f"its namespaces or its control group refuse us ({error})") from error
-        raise NotEntered from error
 
 
 def is_there(init: int) -> bool:
@@ -76,17 +98,28 @@ def is_there(init: int) -> bool:
     return True
 
 
-def _entering(init: int, group: Cgroup | None) -> Callable[[], None]:
-    def prepare() -> None:
-        kernel.drop_clock_capability()
-        if group is None:
-            kernel.setns(init, kernel.CLONE_NEWNET)
-            return
-        group.join()
-        kernel.setns(init, kernel.MACHINE_NAMESPACES)
-        os.chdir("/root")
+@contextlib.contextmanager
+def _directory_of(init: int) -> Iterator[int]:
+    """Opens the init's directory in /proc. Unlike a pid, it never leads to a later process."""
+    try:
+        directory = os.open(f"/proc/{_pid_behind(init)}", os.O_RDONLY | os.O_DIRECTORY)
+    except OSError as error:
+        raise NotEntered from error
+    try:
+        if not is_there(init):
+            raise NotEntered
+        yield directory
+    except OSError as error:
+        if is_there(init):
+            raise
+        raise NotEntered from error
+    finally:
+        os.close(directory)
 
-    return prepare
+
+def _enter_network(init: int) -> None:
+    kernel.drop_clock_capability()
+    kernel.setns(init, kernel.CLONE_NEWNET)
 
 
 def _pid_behind(descriptor: int) -> int:
