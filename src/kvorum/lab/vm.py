@@ -43,18 +43,27 @@ class VmError(KvorumError):
     """The machine did not boot or went down, or a command failed or did not end in time."""
 
 
+class KernelPanic(VmError):
+    """The machine's kernel crashed while it booted."""
+
+
 class Vm:
     """A running machine. Its socket, its console's output and QEMU's events are in ``folder``."""
 
     def __init__(self, image: VmImage, folder: Path, memory_mib: int = 768) -> None:
         self._console, self._events = folder / "console", folder / "events"
         self._agent = AgentChannel(folder / "agent")
+        command = arguments(image, folder, memory_mib)
+        try:
+            self._boot(command)
+        except KernelPanic:  # on a busy host, the emulated kernel sometimes crashes before it runs a program
+            self._boot(command)
+
+    def _boot(self, command: Sequence[str]) -> None:
+        self._console.write_bytes(b"")
         with self._events.open("wb") as events:
             self._qemu = subprocess.Popen(
-                arguments(image, folder, memory_mib),
-                stdin=subprocess.PIPE,
-                stdout=events,
-                stderr=subprocess.STDOUT,
+                command, stdin=subprocess.PIPE, stdout=events, stderr=subprocess.STDOUT
             )
         assert self._qemu.stdin
         self._monitor: IO[bytes] = self._qemu.stdin
@@ -131,6 +140,8 @@ class Vm:
                 return
             except GuestError:
                 await asyncio.sleep(_POLL_S)  # QEMU does not listen yet
+            if b"Kernel panic" in self._console.read_bytes():
+                raise KernelPanic(f"the machine did not boot: {self._last_words()}")
         raise VmError(f"the machine did not boot: {self._last_words()}")
 
     async def _run(self, command: Sequence[str], given: str, timeout_s: float) -> CompletedProcess[str]:
