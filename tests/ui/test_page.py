@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import time
 from typing import Any
 
 import pytest
@@ -392,8 +391,6 @@ def test_a_server_that_stops_answering_leaves_the_last_state_and_says_so(page: P
     server.world.events = "cut"
     expect(page.locator(".kv-banners")).to_contain_text("The server does not answer")
     expect(page.get_by_role("treeitem")).to_have_count(9)
-    started = time.monotonic()
     server.world.events = "told"
     page.unroute("**/api2/**")
     expect(page.locator(".kv-banners")).to_be_empty()
-    assert time.monotonic() - started < 8

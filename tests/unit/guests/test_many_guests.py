@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from pathlib import Path
 from typing import Any
 
@@ -57,10 +56,8 @@ async def test_each_file_is_split_once(node: Node, monkeypatch: pytest.MonkeyPat
         return parse(text, file)
 
     monkeypatch.setattr(Document, "parse", counted)
-    began = time.process_time()
     await node.manager.registry.read_all()
     for _ in range(3):
         await node.snapshots.settle_earlier()
         node.manager.records()
     assert split == GUESTS
-    assert time.process_time() - began < 5

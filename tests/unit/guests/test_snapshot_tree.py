@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import time
-
 import pytest
+from work_done import lines_run
 
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.document import Document
@@ -195,14 +194,16 @@ def with_snapshots(count: int) -> str:
     return "".join([main, *sections])
 
 
-@pytest.mark.timeout(30)
-def test_a_thousand_snapshots_are_listed_in_a_moment() -> None:
-    """Reading a snapshot must parse only its own lines. Parsing the whole file each time took minutes."""
-    many = config(with_snapshots(1500))
-    began = time.process_time()
-    assert len(tree.rows(many, "", False)) == 1501
-    assert len(own_volumes(many)) == 3
-    assert time.process_time() - began < 5
+def test_the_work_for_the_list_of_snapshots_grows_linearly() -> None:
+    """Reading a snapshot must parse only its own lines, and not the whole file."""
+
+    def work(count: int) -> int:
+        many = config(with_snapshots(count))
+        lines = lines_run(lambda: (tree.rows(many, "", False), own_volumes(many)))
+        assert len(tree.rows(many, "", False)) == count + 1 and len(own_volumes(many)) == 3
+        return lines
+
+    assert work(400) < 9 * work(50)
 
 
 def test_a_step_that_was_left_is_seen_without_reading_the_snapshots() -> None:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Mapping
 
 import pytest
+from work_done import lines_run
 
 from kvorum.node.interfaces import Interfaces
 from kvorum.node.network_config import change, configured_rows
@@ -63,14 +63,13 @@ def test_notes_that_come_back_as_they_were_shown_keep_their_bytes() -> None:
     assert after(text, "eno1", {"type": "eth", "comments": " Büro\n second\n"}) == text
 
 
-def test_the_list_takes_a_time_that_grows_with_the_file_and_not_with_its_square() -> None:
-    def seconds(count: int) -> float:
+def test_the_work_for_the_list_grows_linearly_with_the_file() -> None:
+    def work(count: int) -> int:
         text = "".join(f"auto e{n}\niface e{n} inet manual\n\tmtu 1500\n\n" for n in range(count))
-        begun = time.process_time()
         assert len(configured_rows(Interfaces.parse(text))) == count
-        return time.process_time() - begun
+        return lines_run(lambda: configured_rows(Interfaces.parse(text)))
 
-    assert seconds(8000) < 30 * min(seconds(1000) for _ in range(3))
+    assert work(800) < 9 * work(100)
 
 
 @pytest.mark.parametrize("between", [" ", "\t", "   ", " \\\n    "])
