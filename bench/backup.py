@@ -61,6 +61,7 @@ from kvorum.guests.restoring import RestoreOptions
 MIB, THREADS = 1 << 20, 2
 BLOCK_BYTES = 64 << 10
 DATA, LARGE, WRITING, MIXED, RESTORED = 100, 101, 102, 103, 104
+GUESTS = {"writing": WRITING, "mixed": MIXED}
 DEFAULT, OURS = 3, 1
 """Compression levels of zstd."""
 _COPY = f'nbdcopy "$0" - | zstd -q -"$2" -T{THREADS} -o "$1" && sync "$1"'
@@ -152,6 +153,7 @@ class Bench:
             found["with_backup"].append(await self._written(vmid, self.back_up(vmid)))
             found["alone"].append(await self._written(vmid, asyncio.sleep(time.monotonic() - began)))
             found["without_pauses"].append(await self._written(vmid, self.back_up(vmid, ionice=6)))
+            print({name: each[-1] for name, each in found.items()}, file=sys.stderr)
         await self.node.manager.stop(vmid)
         return {
             name: {field: median([getattr(each, field) for each in all]) for field in Written._fields}
@@ -242,7 +244,9 @@ def _fill(path: Path, size: int) -> None:
         source.wait()
 
 
-async def measure(root: Path, rounds: int, data_mib: int, large_gib: int, group: Path | None) -> None:
+async def measure(
+    root: Path, rounds: int, data_mib: int, large_gib: int, group: Path | None, only: str | None
+) -> None:
     """Runs all measurements alternately, and prints the figures."""
     world = World(root, await qemu_facts())
     await world.setup()
@@ -255,6 +259,9 @@ async def measure(root: Path, rounds: int, data_mib: int, large_gib: int, group:
     }
     sizes: dict[str, int] = {}
     try:
+        if only is not None:
+            show("backup", rounds=rounds, data_mib=data_mib, guest=await bench.guest(GUESTS[only], rounds))
+            return
         for _ in range(rounds):
             for name, level in (("nbdcopy", DEFAULT), ("same_level", OURS)):
                 times[name].append(await seconds(bench.copy(root / "copy.zst", level)))
@@ -267,7 +274,7 @@ async def measure(root: Path, rounds: int, data_mib: int, large_gib: int, group:
                 times[format].append(await seconds(bench.restore(archive, format)))
             archive.unlink()
         await bench.back_up(LARGE)
-        guests = {"writing": await bench.guest(WRITING, rounds), "mixed": await bench.guest(MIXED, rounds)}
+        guests = {name: await bench.guest(vmid, rounds) for name, vmid in GUESTS.items()}
         first = await first_writes(bench.disk(DATA), data_mib * MIB, rounds)
     finally:
         await world.close()
@@ -295,11 +302,12 @@ def main() -> None:
     parser.add_argument("--data", type=int, default=1024, help="MiB of data on the disk")
     parser.add_argument("--large", type=int, default=64, help="GiB of the empty disk")
     parser.add_argument("--group", type=Path, help="a control group without others, with the controller cpu")
+    parser.add_argument("--only", choices=GUESTS, help="measure only this guest's writes")
     given = parser.parse_args()
     if not shutil.which("nbdcopy"):
         sys.exit("nbdcopy is missing: install libnbd-bin")
     with tempfile.TemporaryDirectory(dir="/var/tmp") as folder:
-        asyncio.run(measure(Path(folder), given.rounds, given.data, given.large, given.group))
+        asyncio.run(measure(Path(folder), given.rounds, given.data, given.large, given.group, given.only))
 
 
 if __name__ == "__main__":
