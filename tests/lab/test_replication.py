@@ -89,10 +89,12 @@ def test_a_guest_that_writes_is_replicated_and_does_not_notice_the_targets_death
             cluster.lab.cut("n2")
             assert run.end() != 0, run.text
         assert cluster.status("n1", vmid) == "running"
+        cluster.say("n1", "pvesr", "disable", job)
         cluster.lab.power("n2")
         cluster.settled()
         assert_one_instant(cluster, "n2", job)
         cluster.say("n1", "pvesr", "update", job, "--delete", "rate")
+        cluster.say("n1", "pvesr", "enable", job)
         text = cluster.say("n1", "pvesr", "run", job)
         assert sent(text) <= 1, text
         assert_one_instant(cluster, "n2", job)

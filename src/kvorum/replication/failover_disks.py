@@ -33,6 +33,8 @@ from kvorum.store import Delete, Expect, File, Operation, Store, Write
 log = logging.getLogger(__name__)
 
 TELL_S = 10.0
+LEAST_PAUSE_S = 1.0
+"""The shortest time between two reports of the replicas. Each one is work for all nodes."""
 RETRY_S = 5.0
 
 
@@ -52,17 +54,21 @@ class Failovers:
         """Work until cancelled."""
         wake = self._receiver.replicas.changed
         watching = asyncio.create_task(self._watch(wake), name="failovers")
+        next_report = 0.0
         try:
             while True:
                 wake.clear()
+                early_s = next_report - time.monotonic()
                 try:
-                    await self._tell()
+                    if early_s <= 0:
+                        next_report = time.monotonic() + LEAST_PAUSE_S
+                        await self._tell()
                     done = not self._store.membership.quorate or await self._settle_all()
                 except Exception:
                     log.exception("replicas")  # an error with one replica must not block the others
                     done = False
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(TELL_S if done else RETRY_S):
+                    async with asyncio.timeout(early_s if early_s > 0 else TELL_S if done else RETRY_S):
                         await wake.wait()
         finally:
             watching.cancel()

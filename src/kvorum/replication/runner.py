@@ -10,15 +10,16 @@ from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
 from kvorum import notifications
-from kvorum.core.errors import KvorumError, NoQuorum
+from kvorum.core.errors import KvorumError, NoQuorum, Unreachable
 from kvorum.core.features import RECORD
+from kvorum.core.waiting import until_first
 from kvorum.guests import GuestLocked, config_path
 from kvorum.guests.point_in_time import PointsInTime
 from kvorum.replication import notice, schedule
 from kvorum.replication.failover import pending
 from kvorum.replication.jobs import FILE, Job, changed, jobs, without
 from kvorum.replication.schedule import Asked, Configured, Ended, Event, State, TargetBack, Tick
-from kvorum.replication.source import Sender, tracker
+from kvorum.replication.source import Sender, Sent, tracker
 from kvorum.replication.target import Receiver
 from kvorum.store import Expect, Store, Write
 
@@ -52,6 +53,17 @@ class _Run(NamedTuple):
 
     task: asyncio.Task[Ended]
     log: JobLog
+
+    async def follow(self, say: Callable[[str], None]) -> Ended:
+        """Pass the log to ``say`` until the run has ended."""
+        told = 0
+        while True:
+            await asyncio.wait({self.task}, timeout=0.2)
+            for line in self.log.lines[told:]:
+                say(line)
+            told = len(self.log.lines)
+            if self.task.done():
+                return self.task.result()
 
 
 class Runner:
@@ -112,17 +124,11 @@ class Runner:
         self.run_now(id)
         if not following.done() and id in self._runs:
             say(f"{id}: waiting for the end of the present run")
-        run, told = await asyncio.shield(following), 0
+            await _Run(self._runs[id], self._logs[id]).follow(say)
+        run = await asyncio.shield(following)
         if run is None:
             raise self._not_enabled(id)
-        while True:
-            await asyncio.wait({run.task}, timeout=0.2)
-            for line in run.log.lines[told:]:
-                say(line)
-            told = len(run.log.lines)
-            if run.task.done():
-                break
-        if error := run.task.result().error:
+        if error := (await run.follow(say)).error:
             raise KvorumError(error)
 
     async def run_forever(self) -> None:
@@ -201,7 +207,7 @@ class Runner:
             job = jobs(self._store).get(id)
             if job is None:
                 raise KvorumError(f"replication job '{id}' was removed")
-            sent = await self._sender.run(job, said)
+            sent = await self._send(job, said)
             said.line(f"{id}: end replication job")
             ended = Ended(id, sync=sent.at)
         except GuestLocked as error:
@@ -221,6 +227,21 @@ class Runner:
         self._woken.set()
         await self._tell_failure(id, ended)
         return ended
+
+    async def _send(self, job: Job, said: JobLog) -> Sent:
+        """Run a job until it ends or its target leaves the cluster. A connection would fail minutes later."""
+
+        async def until_left() -> None:
+            was_online = False
+            async for membership in self._store.watch_membership():
+                if was_online and not membership.is_online(job.target):
+                    return
+                was_online = membership.is_online(job.target)
+
+        sending = asyncio.create_task(self._sender.run(job, said))
+        if sending not in await until_first(sending, asyncio.create_task(until_left())):
+            raise Unreachable(f"node '{job.target}' went offline; the job runs again when the node is back")
+        return sending.result()
 
     async def _tell_failure(self, id: str, ended: Ended) -> None:
         job, state = jobs(self._store).get(id), self._state.jobs.get(id)

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from kvorum.core.errors import Conflict
 from kvorum.core.ids import VolumeId
+from kvorum.core.memo import Memo
 from kvorum.core.paths import Paths
 from kvorum.storage import ova
 from kvorum.storage.config import FILE, StorageConfig
@@ -46,6 +47,7 @@ class Storages:
     def __init__(self, store: Store, paths: Paths, mounts: Mounts | None = None) -> None:
         self._store = store
         self._paths = paths
+        self._config = Memo(StorageConfig.parse)
         self._probes: dict[StorageEntryKey, Probe[StorageStatus]] = {}
         self._mounts = mounts or Mounts(paths.run / "mounts", lambda storage: password_of(store, storage))
         self._readers: dict[str, CatalogReader] = {}
@@ -59,7 +61,7 @@ class Storages:
     def config(self) -> StorageConfig:
         """Returns the content of storage.cfg. If there is none yet, it has one directory ``local``."""
         file = self._store.read(FILE)
-        return StorageConfig.parse(file.text) if file is not None else self._default()
+        return self._config.of(file.text) if file is not None else self._default()
 
     def _default(self) -> StorageConfig:
         installed = self._paths == Paths.system()

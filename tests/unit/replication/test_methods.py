@@ -194,8 +194,24 @@ async def test_a_run_that_began_before_a_request_does_not_answer_it(ctx: Context
             await asked
     else:
         await asked
-        assert [said.get_nowait()[20:] for _ in range(said.qsize())][1] == "sending 2"
+        lines = [said.get_nowait() for _ in range(said.qsize())]
+        assert [line[-1] for line in lines if "sending" in line] == ["1", "2"]
     assert sender.runs == (1 if disabled else 2)
+
+
+async def test_a_run_ends_as_soon_as_its_target_leaves_the_cluster(ctx: Context) -> None:
+    store, sender = ctx.store, Sender()
+    runner = Runner(store, sender, Receiver(), SimpleNamespace())  # type: ignore[arg-type]
+    await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
+    sender.may_end.clear()
+    left = tuple(msgspec.structs.replace(one, online=one.name != "n2") for one in store.membership.members)
+
+    def say(line: str) -> None:
+        if "sending" in line:
+            store.set_membership(msgspec.structs.replace(store.membership, members=left))
+
+    with pytest.raises(KvorumError, match="node 'n2' went offline"):
+        await runner.run("100-0", say)
 
 
 async def test_a_failed_job_runs_again_once_its_target_is_back(
