@@ -3,7 +3,7 @@
 ## make deb        the package, to install on servers
 ## make lint       ruff, mypy, the order of the packages; tsc and eslint for the page
 ## make unit       the quick tests, without root
-## make test       all tests
+## make test       all tests; its three parts are test-unit, test-page and test-lab
 ## make bench      measurements, each with its baseline
 ## make generate   commands, API description and their pages, from the declarations
 ## make clean      remove what was built
@@ -28,7 +28,7 @@ LAB := $(BIN)/kvorum lab$(if $(LAB_DIR), --dir $(LAB_DIR))
 BENCHES := migration commands memory guests store cluster ha rights backup incremental replication replication_age
 export KVORUM_LAB_DIR := $(LAB_DIR)
 
-.PHONY: help lab cluster one-node test unit lint ci generate deb page bench soak soak-store soak-ha clean packages requirements
+.PHONY: help lab cluster one-node test test-unit test-page test-lab unit lint ci generate deb page bench soak soak-store soak-ha clean packages requirements
 .DEFAULT_GOAL := help
 
 help:
@@ -58,6 +58,15 @@ build/one-node: $(SOURCES) $(UI) pyproject.toml
 test: build/packages build/venv $(PAGE)
 	@if $(LAB_CAN_RUN); then $(MAKE) --no-print-directory deb; else echo "Tests on lab nodes are skipped."; fi
 	$(BIN)/python tests/lanes.py $(TESTS)
+
+test-unit: build/venv $(PAGE)
+	$(BIN)/python tests/lanes.py tests/unit tests/sim
+
+test-page: build/venv $(PAGE)
+	$(BIN)/python tests/lanes.py tests/ui
+
+test-lab:
+	@$(MAKE) --no-print-directory test TESTS=tests/lab
 
 unit: build/venv
 	env -u PYTHONDONTWRITEBYTECODE $(BIN)/pytest tests/unit -m "not slow" --numprocesses auto --dist loadfile

@@ -54,7 +54,7 @@ def main(folders: Sequence[str], build: Path) -> int:
     signal.signal(signal.SIGTERM, end)
     signal.signal(signal.SIGINT, lambda number, frame: None)  # a terminal sends it to the lanes too
     build.mkdir(exist_ok=True)
-    runs = [second_chance.Run(build, name) for name in LANES]
+    runs = [second_chance.Run(build, name) for name in LANES if _chosen(name, folders)]
     again = second_chance.Run(build, "again")
     for each in (*runs, again):
         each.clear()
@@ -86,9 +86,9 @@ def main(folders: Sequence[str], build: Path) -> int:
 
 
 def _chosen(lane: str, folders: Sequence[str]) -> list[str]:
-    """Returns the pytest arguments that select a lane's tests."""
+    """Returns the pytest arguments that select a lane's tests, or none if it has none in ``folders``."""
     if marker := LANES[lane]:
-        return [f"-m={marker}", NODES]
+        return [f"-m={marker}", NODES] if NODES in folders else []
     return [folder for folder in folders if folder != NODES]
 
 

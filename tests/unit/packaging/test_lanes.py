@@ -18,7 +18,7 @@ sys.path.insert(0, sys.argv[1])
 import lanes
 shells = iter(sys.argv[3:])
 lanes._start = lambda arguments, report: subprocess.Popen(["sh", "-c", next(shells)], stdout=report)
-sys.exit(lanes.main(["tests/lab"], Path(sys.argv[2])))
+sys.exit(lanes.main(["tests/unit", "tests/lab"], Path(sys.argv[2])))
 """
 
 
@@ -100,11 +100,11 @@ def flaky(place: Path, folder: str, failures: int = 1, marker: str = "", name: s
     (place / folder / f"test_{name}.py").write_text(text)
 
 
-def whole_run(place: Path) -> tuple[int, str]:
+def whole_run(place: Path, folders: str = "tests/unit tests/sim tests/ui tests/lab") -> tuple[int, str]:
     """Runs all lanes with the real pytest on the tree in ``place``. Returns the status and the output."""
     code = (
         f"import sys; sys.path.insert(0, {str(HERE)!r}); import lanes; from pathlib import Path; "
-        "sys.exit(lanes.main(['tests/unit', 'tests/sim', 'tests/ui', 'tests/lab'], Path('build').absolute()))"
+        f"sys.exit(lanes.main({folders.split()}, Path('build').absolute()))"
     )
     argv = [sys.executable, "-c", code]
     plain = os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
@@ -124,6 +124,14 @@ def test_a_lab_test_that_passes_alone_leaves_the_run_green_and_is_named(tmp_path
     assert unstable.startswith("UNSTABLE tests/lab/test_x.py::test_meets_a_busy_machine_at_first - ")
     assert unstable.endswith("AssertionError: the node answered late")
     assert " 4 passed, 1 rerun in " in last
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("part", "passed"), [("tests/unit", 1), ("tests/lab", 2)])
+def test_a_part_runs_alone(tmp_path: Path, part: str, passed: int) -> None:
+    flaky(tmp_path, "tests/ui", failures=2)
+    status, said = whole_run(tmp_path, part)
+    assert status == 0 and f" {passed} passed in " in said.splitlines()[-1], said
 
 
 @pytest.mark.slow
