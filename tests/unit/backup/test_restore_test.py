@@ -14,7 +14,7 @@ from stand_ins import Everything
 
 from kvorum.backup.errors import BackupError
 from kvorum.backup.methods.vzdump import start_job
-from kvorum.backup.restore.plan import Here, Plan, plan_of
+from kvorum.backup.restore.plan import NodeResources, Plan, plan_of
 from kvorum.backup.restore.restore import Restores
 from kvorum.backup.restore_test import boot, runner
 from kvorum.backup.restore_test.isolation import is_test_vm, isolated, lacking, next_backup
@@ -52,7 +52,7 @@ virtiofs0: photos
 
 
 def plan() -> Plan:
-    here = Here(lambda storage: True, lambda bridge: False)
+    here = NodeResources(lambda storage: True, lambda bridge: False)
     return plan_of(104, {"qemu-server.conf": CONFIG}, {"drive-scsi0": 4 * GIB}, here)
 
 

@@ -70,7 +70,7 @@ import asyncio, os, signal, sys
 from kvorum.backup.worker import client, jobs
 
 async def main():
-    async with client._worker(job := jobs.Look(archive=sys.argv[1])) as worker:
+    async with client._worker(job := jobs.Inspect(archive=sys.argv[1])) as worker:
         worker.stdin.write(client.msgspec.json.encode(job) + b"\\n")
         os.open(sys.argv[1], os.O_WRONLY)
         os.killpg(worker.pid, signal.SIGSTOP)

@@ -18,7 +18,7 @@ MOVED_AND_UNLOCKED_BY_HAND = [(Rename(THERE, HERE),), (Write.of(HERE, FREE),)]
 
 
 @pytest.mark.parametrize(
-    ("changes", "word"), [(COMMIT, Ending.COMMITTED), (MOVED_AND_UNLOCKED_BY_HAND, Ending.UNLOCKED)]
+    ("changes", "ending"), [(COMMIT, Ending.COMMITTED), (MOVED_AND_UNLOCKED_BY_HAND, Ending.UNLOCKED)]
 )
 async def test_only_one_change_that_moves_and_unlocks_is_a_commit(
     changes: list[tuple[Operation, ...]], ending: Ending

@@ -77,7 +77,7 @@ async def test_a_disk_gets_the_next_name_that_is_free_there(two: Two) -> None:
 
 
 @pytest.mark.parametrize(
-    ("gift", "said"),
+    ("move", "said"),
     [
         (Reassignment(100, "scsi0", 101, "scsi0"), "VM 101 already has 'scsi0'"),
         (Reassignment(100, "scsi1", 101, "scsi1"), "disk 'scsi1' does not exist; VM 100 has scsi0"),
@@ -149,7 +149,7 @@ SNAPSHOT = "\n[one]\nscsi3: aa:100/vm-100-disk-1.raw\n"
 
 
 @pytest.mark.parametrize(
-    ("giver", "taker", "key", "to", "runs", "said"),
+    ("source", "target", "key", "to", "runs", "said"),
     [
         (DISK, "", "scsi0", "scsi1", {100}, "VM 100 is running and uses scsi0; detach the disk first"),
         (DISK, "", "unused0", "scsi1", {101}, "VM 101 is running; stop it"),
@@ -163,10 +163,10 @@ SNAPSHOT = "\n[one]\nscsi3: aa:100/vm-100-disk-1.raw\n"
     ],
 )  # fmt: skip
 def test_a_disk_in_use_is_not_reassigned(
-    reassigner: str, taker: str, key: str, to: str, runs: set[int], said: str
+    source: str, target: str, key: str, to: str, runs: set[int], said: str
 ) -> None:
     with pytest.raises(GuestError, match=said):
-        check(config(100, reassigner), config(101, taker), Reassignment(100, key, 101, to), frozenset(runs))
+        check(config(100, source), config(101, target), Reassignment(100, key, 101, to), frozenset(runs))
 
 
 def test_an_unused_disk_of_a_running_guest_may_go_to_a_running_one() -> None:
