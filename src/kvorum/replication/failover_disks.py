@@ -67,8 +67,9 @@ class Failovers:
                 except Exception:
                     log.exception("replicas")  # an error with one replica must not block the others
                     done = False
+                pause_s = TELL_S if done else RETRY_S
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(early_s if early_s > 0 else TELL_S if done else RETRY_S):
+                    async with asyncio.timeout(early_s if early_s > 0 else pause_s):
                         await wake.wait()
         finally:
             watching.cancel()

@@ -22,6 +22,8 @@ from kvorum.core.calendar_event import CalendarEvent
 FIRST_RETRY_S = 5.0
 LONGEST_RETRY_S = 300.0
 MOST_AT_ONCE = 4
+AFTER_REQUEST_S = 1.0
+"""No scheduled run starts this soon after a requested one. A migration needs that time to hold the guest."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +36,8 @@ class Job:
     running: bool = False
     asked: bool = False
     """Whether a run was requested that has not started yet."""
+    requested: bool = False
+    """Whether the last run that has started was requested."""
     removed: bool = False
     """Whether the job was removed or disabled during its present run."""
     last_try: float = 0.0
@@ -110,14 +114,14 @@ def step(state: State, event: Event, now: float) -> tuple[State, tuple[str, ...]
     # A clock that was set back must not make a job wait until the former time.
     for id, job in jobs.items():
         if job.due is not None and not job.running and job.due > now:
-            latest = max(_following(job.event, now) or job.due, _retry(job))
+            latest = max(_following(job.event, now) or job.due, _retry(job), now + AFTER_REQUEST_S)
             jobs[id] = replace(job, due=latest) if latest < job.due else job
     free = MOST_AT_ONCE - sum(job.running for job in jobs.values())
     waiting = [(job.due, id) for id, job in jobs.items() if not job.running and job.due is not None]
     started = tuple(id for due, id in sorted(waiting)[: max(0, free)] if due <= now)
     for id in started:
-        job = jobs[id]
-        jobs[id] = replace(job, running=True, asked=False, last_try=now, due=_following(job.event, now))
+        job, due = jobs[id], _following(jobs[id].event, now)
+        jobs[id] = replace(job, running=True, asked=False, requested=job.asked, last_try=now, due=due)
     return State(MappingProxyType(jobs)), started
 
 
@@ -143,6 +147,8 @@ def _target_back(job: Job, now: float) -> Job:
 def _ended(job: Job, event: Ended, now: float) -> Job:
     job = replace(job, running=False, error=event.error)
     if not event.error:
+        if job.requested and not job.asked and job.due is not None:
+            job = replace(job, due=max(job.due, now + AFTER_REQUEST_S))
         duration = max(0.0, now - job.last_try)
         return replace(job, failures=0, retries=0, last_sync=event.sync, duration=duration)
     if not event.busy:

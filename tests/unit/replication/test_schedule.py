@@ -60,6 +60,16 @@ def test_a_request_during_a_run_starts_another_one(end: Ended) -> None:
     assert step(state, end, NOON + 3)[1] == ()
 
 
+def test_no_scheduled_run_follows_a_requested_one_at_once() -> None:
+    """It would open the replica's volumes again, which the migration that made the request needs next."""
+    state, _ = step(begun(EACH_SECOND), Ended("100-0", sync=NOON), NOON + 0.2)
+    state, _ = step(state, Asked("100-0"), NOON + 0.8)
+    state, started = step(state, Ended("100-0", sync=NOON + 0.8), NOON + 1.9)
+    assert started == ()
+    state, started = step(state, Tick(), NOON + 2.8)
+    assert started == () and step(state, Tick(), NOON + 3)[1] == ("100-0",)
+
+
 @pytest.mark.parametrize("end", ENDS)
 def test_a_job_that_is_removed_during_its_run_does_not_start_again(end: Ended) -> None:
     state, _ = step(begun(EACH_SECOND), Asked("100-0"), NOON + 1)
