@@ -158,9 +158,10 @@ def _passed_on(words: tuple[str, ...]) -> tuple[str, ...]:
 @_report_errors
 def exec_(it: Lab, machine: str, command: tuple[str, ...]) -> None:
     """Run COMMAND in MACHINE. The machine `switch` has this host's files and the lab's network."""
-    if not _passed_on(command):
+    argv = _passed_on(command)
+    if not argv:
         raise click.UsageError("Missing argument 'COMMAND...'.")
-    sys.exit(_wait(it.popen(machine, _passed_on(command))))
+    sys.exit(_wait(it.popen(machine, argv)))
 
 
 @lab.command()

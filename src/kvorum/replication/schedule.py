@@ -35,11 +35,11 @@ class Job:
     """The time of the next run, or ``None`` for never."""
     running: bool = False
     asked: bool = False
-    """Whether a run was requested that has not started yet."""
-    requested: bool = False
-    """Whether the last run that has started was requested."""
+    """A requested run waits for its start."""
+    on_request: bool = False
+    """A request started the newest run, and not the schedule."""
     removed: bool = False
-    """Whether the job was removed or disabled during its present run."""
+    """The job was removed or disabled during its present run."""
     last_try: float = 0.0
     last_sync: float = 0.0
     """The time of the newest restore point."""
@@ -121,7 +121,7 @@ def step(state: State, event: Event, now: float) -> tuple[State, tuple[str, ...]
     started = tuple(id for due, id in sorted(waiting)[: max(0, free)] if due <= now)
     for id in started:
         job, due = jobs[id], _following(jobs[id].event, now)
-        jobs[id] = replace(job, running=True, asked=False, requested=job.asked, last_try=now, due=due)
+        jobs[id] = replace(job, running=True, asked=False, on_request=job.asked, last_try=now, due=due)
     return State(MappingProxyType(jobs)), started
 
 
@@ -147,7 +147,7 @@ def _target_back(job: Job, now: float) -> Job:
 def _ended(job: Job, event: Ended, now: float) -> Job:
     job = replace(job, running=False, error=event.error)
     if not event.error:
-        if job.requested and not job.asked and job.due is not None:
+        if job.on_request and not job.asked and job.due is not None:
             job = replace(job, due=max(job.due, now + AFTER_REQUEST_S))
         duration = max(0.0, now - job.last_try)
         return replace(job, failures=0, retries=0, last_sync=event.sync, duration=duration)
