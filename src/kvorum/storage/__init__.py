@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from kvorum.storage.ova import read as read_appliance
     from kvorum.storage.ovf import Appliance
     from kvorum.storage.ovf import settings as machine_settings
+    from kvorum.storage.protocol import protocol_of
     from kvorum.storage.statistics import StorageRecord, read_records
     from kvorum.storage.storages import Storages, StorageState
     from kvorum.storage.zfs import pools as zfs_pools
@@ -70,6 +71,7 @@ __all__ = [
     "machine_settings",
     "make_last",
     "part",
+    "protocol_of",
     "rate_kib_s",
     "read_appliance",
     "read_records",
@@ -91,6 +93,7 @@ __getattr__ = first_use(
         "kind": "Capabilities SnapshotBy Source StorageKind StorageStatus Verification Volume snapshot_name",
         "ova": "Part part read_appliance=read",
         "ovf": "Appliance machine_settings=settings",
+        "protocol": "protocol_of",
         "statistics": "StorageRecord read_records",
         "storages": "Storages StorageState",
         "zfs": "zfs_pools=pools",

@@ -16,6 +16,7 @@ from kvorum.storage import qemu_img, reflink, silence
 from kvorum.storage.direct_io import takes_direct_io
 from kvorum.storage.errors import StorageError
 from kvorum.storage.ova import Part
+from kvorum.storage.protocol import protocol_of
 
 CREATE_TIMEOUT_S = 120.0
 
@@ -120,7 +121,7 @@ async def convert(
         named = ",".join((f"driver={source_format}", *qemu_img.part_options(source)))
     elif size_bytes:
         arguments.append("--image-opts")
-        protocol, path = _protocol(source), str(source).replace(",", ",,")
+        protocol, path = protocol_of(await asyncio.to_thread(source.resolve)), str(source).replace(",", ",,")
         named = f"driver=raw,size={size_bytes},file.driver={source_format}"
         named += f",file.file.driver={protocol},file.file.filename={path}"
     else:
@@ -155,10 +156,6 @@ async def _copy(arguments: Sequence[str], progress: Progress) -> None:
             qemu_img.check(await process.wait(), await errors)
         finally:
             errors.cancel()
-
-
-def _protocol(path: Path) -> str:
-    return "host_device" if path.is_block_device() else "file"
 
 
 def _shared(source: Path, target: Path) -> bool:

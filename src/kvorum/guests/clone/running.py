@@ -14,6 +14,7 @@ from kvorum.guests.migration.memory import finish_disks, give_up_disks, mirror_d
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.snapshots.quiesce import Quiesce
 from kvorum.interface import TaskLog
+from kvorum.storage import protocol_of
 
 
 async def copy_running(
@@ -58,7 +59,7 @@ async def give_up_earlier(manager: GuestManager, guest: RunningGuest) -> None:
 
 def _node(path: str, format: str, size_bytes: int) -> dict[str, object]:
     """Returns the block node for a new file with the drive's size. Zeroes are stored as holes."""
-    protocol = "host_device" if path.startswith("/dev/") else "file"
+    protocol = protocol_of(path)
     return {
         "driver": format,
         **({"size": size_bytes} if format == "raw" else {}),

@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 
 from kvorum.guests.errors import GuestError
-from kvorum.storage import Source
+from kvorum.storage import Source, protocol_of
 
 PROGRAM = "qemu-storage-daemon"
 _UNTIL_WE_END = ("setpriv", "--pdeathsig", "TERM")
@@ -30,7 +30,7 @@ _ENVIRONMENT = {
 
 def node(source: Source, *, read_only: bool = True) -> dict[str, object]:
     """Returns the description of an image as a block node."""
-    protocol = "host_device" if str(source.path).startswith("/dev/") else "file"
+    protocol = protocol_of(source.path)
     file = {"driver": protocol, "filename": str(source.path), "read-only": read_only, "discard": "unmap"}
     return {"driver": source.format, "read-only": read_only, "discard": "unmap", "file": file}
 

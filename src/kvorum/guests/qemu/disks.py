@@ -12,6 +12,7 @@ from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices import BUSES
 from kvorum.guests.qemu.firmware import compact
 from kvorum.guests.qemu.iothreads import served_by, threads
+from kvorum.storage import protocol_of
 
 _SCSI_CONTROLLERS = {
     "lsi": "lsi53c895a",
@@ -94,7 +95,7 @@ def blockdev(key: str, disk: Disk, drive: Drive) -> dict[str, object]:
     discard = "unmap" if disk.options.get("discard") == "on" else "ignore"
     aio = disk.options.get("aio", "native" if direct else "threads")
     protocol: dict[str, object] = {
-        "driver": "host_device" if drive.path.startswith("/dev/") else "file",
+        "driver": protocol_of(drive.path),
         "node-name": f"file-{key}",
         "filename": f"/dev/fdset/{fd_set(key)}" if drive.handed else drive.path,
         "aio": aio if direct or aio != "native" else "threads",
@@ -121,8 +122,7 @@ def blockdev(key: str, disk: Disk, drive: Drive) -> dict[str, object]:
 
 def _base(drive: Drive) -> dict[str, object]:
     """Returns the read-only node of a clone's base. It uses the host's cache, because clones share it."""
-    protocol = "host_device" if drive.path.startswith("/dev/") else "file"
-    file = {"driver": protocol, "filename": drive.path, "read-only": True}
+    file = {"driver": protocol_of(drive.path), "filename": drive.path, "read-only": True}
     return {"driver": drive.format, "file": file, "read-only": True}
 
 
