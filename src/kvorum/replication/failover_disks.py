@@ -127,7 +127,7 @@ class Failovers:
 
     async def _use_replica(self, record: Failover, file: File, said: TaskLog) -> Point:
         vmid, replicas = record.vmid, self._receiver.replicas
-        replica = await asyncio.to_thread(replicas.read, record.job)
+        replica = await replicas.current(record.job)
         point = replica.newest if replica is not None else None
         if replica is None or point is None or not record.volumes.keys() <= point.disks.keys():
             raise ReplicationError(

@@ -63,7 +63,7 @@ class LastStates(Keeper):
                 return
             if record.job != job or not same_guest(record, request):
                 return
-            found = await asyncio.to_thread(self._receiver.replicas.read, job)
+            found = await self._receiver.replicas.current(job)
             if found is not None and (found.volumes or found.points):
                 return
             self._under_way[job] = asyncio.create_task(self._use(record, request), name=f"last state {job}")
@@ -180,7 +180,7 @@ class LastStates(Keeper):
         store = self._manager.store
         file = store.read(config_path(store.node, state.vmid))
         own = GuestConfig.parse(state.vmid, file.text).disks if file is not None else {}
-        replica = await asyncio.to_thread(self._receiver.replicas.read, state.job)
+        replica = await self._receiver.replicas.current(state.job)
         for name in state.volumes.values():
             volume = VolumeId.parse(name)
             if disks := {key: disk for key, disk in own.items() if disk.volume == volume}:

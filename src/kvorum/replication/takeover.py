@@ -47,7 +47,7 @@ async def take_over(
     store, node = manager.store, manager.store.node
     vmid = int(job.partition("-")[0])
     async with manager.exclusive(vmid, "take over from replica"), receiver.alone(job):
-        replica = await asyncio.to_thread(receiver.replicas.read, job)
+        replica = await receiver.replicas.current(job)
         point = replica.newest if replica is not None else None
         if replica is None or point is None:
             raise ReplicationError(f"node '{node}' has no restore point of replication job {job}")

@@ -20,7 +20,6 @@ from kvorum.guests.point_in_time import BACKUP
 from kvorum.storage import Storages
 from kvorum.storage.network import programs
 
-LOCK = BACKUP
 REMOVE_DEADLINE_S = 30.0
 _TRIES = 5
 
@@ -69,7 +68,7 @@ class Holds:
                 self._manager.check_lock(vmid)
                 await asyncio.to_thread(intent.write, Record(vmid=vmid, file=file, storage=storage))
                 try:
-                    await registry.edit(vmid, {"lock": LOCK}, who=who)
+                    await registry.edit(vmid, {"lock": BACKUP}, who=who)
                 except BaseException:
                     await asyncio.shield(self._end(intent))
                     raise
@@ -102,7 +101,7 @@ class Holds:
     async def _unlock(self, vmid: int) -> None:
         registry = self._manager.registry
         for left in reversed(range(_TRIES)):
-            if not registry.exists(vmid) or registry.lock(vmid) != LOCK:
+            if not registry.exists(vmid) or registry.lock(vmid) != BACKUP:
                 return
             try:
                 await registry.edit(vmid, {}, frozenset({"lock"}), who="root@pam")

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-
 import msgspec
 from pydantic import Field
 
@@ -47,7 +45,7 @@ class PointParameters(ReplicaPath):
 @method("POST", f"{_PATH}/newest", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def newest(ctx: Context, p: ReplicaPath) -> str:
     """Return the id of the newest restore point, or an empty text."""
-    replica = await asyncio.to_thread(ctx.service(Receiver).replicas.read, p.id)
+    replica = await ctx.service(Receiver).replicas.current(p.id)
     return replica.newest.id if replica is not None and replica.newest is not None else ""
 
 
@@ -56,14 +54,14 @@ async def record(ctx: Context, p: ReplicaPath) -> dict[str, object] | None:
     """Return what this node keeps of a job."""
     receiver = ctx.service(Receiver)
     async with receiver.alone(p.id):  # a migration may use the volumes next, so they must be closed
-        found = await asyncio.to_thread(receiver.replicas.read, p.id)
+        found = await receiver.replicas.current(p.id)
     return None if found is None else dict(msgspec.to_builtins(found))
 
 
 @method("POST", f"{_PATH}/points", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def points(ctx: Context, p: ReplicaPath) -> list[dict[str, object]]:
     """Return the restore points, the newest first."""
-    return point_rows(await asyncio.to_thread(ctx.service(Receiver).replicas.read, p.id))
+    return point_rows(await ctx.service(Receiver).replicas.current(p.id))
 
 
 def point_rows(replica: Replica | None) -> list[dict[str, object]]:
