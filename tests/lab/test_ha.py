@@ -14,6 +14,20 @@ from kvorum.lab import LabError
 pytestmark = pytest.mark.timeout(600)
 VMID = 880
 DAEMONS = ("pve-ha-lrm", "pve-ha-crm")
+EXPIRE_REPORTS = """
+import asyncio
+from kvorum.core.paths import Paths
+from kvorum.ha.reports import CRM, LRM
+from kvorum.store import StoreClient
+
+async def main():
+    async with StoreClient(Paths.system().store_socket) as store:
+        for key in (CRM, LRM):
+            await store.publish(key, b"{}", 0.1)
+
+asyncio.run(main())
+"""
+"""Removes the reports of a node's stopped daemons, which would stay for 30 s."""
 
 
 @pytest.fixture(scope="module")
@@ -34,7 +48,8 @@ def ha(formed: Cluster) -> Iterator[Cluster]:
             cluster.say(node, "systemctl", "disable", "-q", "--now", *DAEMONS)
         cluster.remove(VMID)
         cluster.say("n1", "sh", "-c", "rm -rf /etc/pve/ha/*")
-        # The status that the daemons have published expires after 30 s.
+        for node in NODES:
+            cluster.say(node, "/usr/lib/kvorum/bin/python", "-c", EXPIRE_REPORTS)
         cluster.until("n1", "test \"$(ha-manager status)\" = 'quorum OK'", timeout_s=60)
 
 

@@ -135,3 +135,25 @@ def test_a_migration_sends_only_changes_and_restore_points_are_cloned_and_rolled
     cluster.fails("n2", "qm", "destroy", str(vmid))
     cluster.say("n2", "qm", "destroy", str(vmid), "--purge", "1")
     cluster.until("n1", f"! grep -q {job} /etc/pve/replication.cfg")
+
+
+def test_a_guest_migrates_to_the_target_of_a_job_that_runs_every_second(
+    cluster: Cluster, guest: Maker
+) -> None:
+    vmid = guest("n1", "--scsi0", "local:0.0625,format=qcow2")
+    job, disk = f"{vmid}-0", f"/var/lib/vz/images/{vmid}/vm-{vmid}-disk-0.qcow2"
+    cluster.say("n1", "qemu-io", "-f", "qcow2", "-c", "write -P 7 8M 8M", disk)
+    cluster.say("n1", "qm", "start", str(vmid))
+    cluster.say("n1", "pvesr", "create-local-job", job, "n2", "--schedule", "*:*:0/1")
+    for source, target in (("n1", "n2"), ("n2", "n1")):
+        cluster.until(source, f"pvesr status | grep {job} | grep -q OK")
+        moved = ("qm", "migrate", str(vmid), target, "--online", "1", "--with-local-disks", "1")
+        assert "only changes are sent" in cluster.say(source, *moved)
+        cluster.until(target, f'pvesr read {job} | grep -q \'"target" *: *"{source}"\'')
+    cluster.say("n1", "pvesr", "run", job)
+    cluster.say("n1", "qm", "stop", str(vmid))
+    volume = cluster.say("n1", "qm", "config", str(vmid)).partition("scsi0: ")[2].partition(",")[0]
+    cluster.say("n1", "pvesr", "delete", job)
+    cluster.until("n1", f"! grep -q {job} /etc/pve/replication.cfg")
+    path = cluster.say("n1", "pvesm", "path", volume).strip()
+    assert "failed" not in cluster.say("n1", "qemu-io", "-r", "-U", "-c", "read -P 7 8M 8M", path)
