@@ -23,7 +23,7 @@ sys.exit(lanes.main(["tests/unit", "tests/lab"], Path(sys.argv[2])))
 
 
 def run(place: Path, *shells: str) -> subprocess.Popen[str]:
-    """Starts the three lanes, each with a shell script instead of pytest."""
+    """Starts all lanes but the page's, each with a shell script instead of pytest."""
     argv = [sys.executable, "-c", _RUN, str(HERE), str(place), *shells]
     return subprocess.Popen(argv, stdout=subprocess.PIPE, text=True)
 
@@ -33,14 +33,27 @@ def test_the_status_is_zero_only_if_all_are(tmp_path: Path, each: tuple[int, ...
     with run(tmp_path, *(f"exit {status}" for status in each)) as lanes:
         said, _ = lanes.communicate(timeout=60)
     assert lanes.returncode == whole
-    ends = "no-nodes with {}, shared-lab with {}, own-labs with {}".format(*each)
+    ends = "unit with {}, shared-lab with {}, own-labs with {}".format(*each)
     assert f"the lanes ended: {ends}" in said.splitlines()[-2]
+
+
+def test_the_lanes_with_nodes_have_priority(tmp_path: Path) -> None:
+    begun = tmp_path / "begun"
+    first = f"until test -e {begun}; do sleep 0.05; done; nice"
+    with run(tmp_path, first, f": > {begun}; nice", "nice") as lanes:
+        said, _ = lanes.communicate(timeout=60)
+    own = os.nice(0)
+    assert [int(line) for line in said.splitlines() if line.lstrip("-").isdigit()] == [
+        min(own + 5, 19),
+        own,
+        own,
+    ]
 
 
 def test_the_last_line_sums_all_up_as_pytest_does(tmp_path: Path) -> None:
     suite = """echo '<testsuite tests="{}" failures="{}" errors="0" skipped="1"/>' > {}"""
     shells = (
-        suite.format(5, 0, tmp_path / "no-nodes.xml"),
+        suite.format(5, 0, tmp_path / "unit.xml"),
         suite.format(4, 1, tmp_path / "shared-lab.xml"),
         suite.format(3, 0, tmp_path / "own-labs.xml"),
     )
