@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import hashlib
 import time
@@ -11,6 +12,7 @@ from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
 from aiohttp import web
+from aiohttp.typedefs import Handler
 from joserfc import jwt
 from joserfc.jwk import KeySet, RSAKey
 
@@ -79,11 +81,24 @@ class OpenIdProvider:
         return web.json_response(self.userinfo)
 
 
+@web.middleware
+async def in_parts(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Sends each answer in two parts, as a network does with a long one."""
+    whole = await handler(request)
+    assert isinstance(whole, web.Response) and isinstance(whole.body, bytes)
+    answer = web.StreamResponse(status=whole.status, headers=whole.headers)
+    await answer.prepare(request)
+    await answer.write(whole.body[:5])
+    await asyncio.sleep(0.005)  # the client reads the first part alone
+    await answer.write(whole.body[5:])
+    return answer
+
+
 @asynccontextmanager
 async def running() -> AsyncIterator[OpenIdProvider]:
     """Run a provider until the end of the block."""
     provider = OpenIdProvider()
-    app = web.Application()
+    app = web.Application(middlewares=[in_parts])
     app.add_routes(
         [
             web.get("/.well-known/openid-configuration", provider.describe),

@@ -34,7 +34,7 @@ async def peer_fingerprint(host: str, port: int = PORT, *, timeout: float = 10.0
         async with asyncio.timeout(timeout):
             _, writer = await asyncio.open_connection(host, port, ssl=context)
     except (OSError, TimeoutError) as error:
-        raise Unreachable(f"can't connect to {host}:{port}: {error or 'no answer in time'}") from None
+        raise Unreachable(f"can't connect to {host}:{port}: {str(error) or 'no answer in time'}") from None
     try:
         connection = writer.get_extra_info("ssl_object")
         return colons(hashlib.sha256(connection.getpeercert(True)).digest())
@@ -111,7 +111,7 @@ class RemoteNode:
                 f"{colons(error.got)}, expected was {self._fingerprint}"
             ) from None
         except (aiohttp.ClientError, TimeoutError, OSError, ValueError) as error:
-            raise Unreachable(f"{self.host}: {error or 'no answer in time'}") from None
+            raise Unreachable(f"{self.host}: {str(error) or 'no answer in time'}") from None
 
     def _compare_clocks(self, date: str) -> None:
         try:

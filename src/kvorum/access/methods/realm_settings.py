@@ -158,7 +158,7 @@ class RealmSettings(RealmPath):
         None, description="User properties with their attributes: email=mail,firstname=givenName."
     )
     tfa: Text | None = Field(
-        None, max_length=128, description="Not supported: each user has a second factor."
+        None, max_length=128, description="Not supported. Second factors are set per user."
     )
     user_attr: str | None = Field(
         None, max_length=256, pattern=r"^\S{2,}$", description="The attribute with a user's name."

@@ -161,11 +161,14 @@ async def _ask(verb: str, url: str, **more: Any) -> dict[str, Any]:
             aiohttp.ClientSession(timeout=_LIMIT) as session,
             session.request(verb, url, allow_redirects=False, **more) as answer,
         ):
-            data = await answer.content.read(_LARGEST)
+            data = b""
+            while len(data) < _LARGEST and (part := await answer.content.read(_LARGEST - len(data))):
+                data += part
             if answer.status == 200:
                 return msgspec.json.decode(data, type=dict[str, Any])
     except (aiohttp.ClientError, TimeoutError, msgspec.MsgspecError) as error:
-        raise KvorumError(f"the provider does not answer at {url}: {error or 'no answer in time'}") from None
+        cause = str(error) or "no answer in time"
+        raise KvorumError(f"the provider does not answer at {url}: {cause}") from None
     text = data[:200].decode("utf-8", "replace")
     refused = f"the provider refused the request to {url} with status {answer.status}: {text}"
     raise AuthenticationError(refused) if verb == "POST" else KvorumError(refused)

@@ -88,7 +88,7 @@ class Request:
             certificate.verify_directly_issued_by(authority)
         except (ValueError, TypeError, InvalidSignature) as error:
             raise KvorumError(
-                f"the certificates of QNetd can't be used ({error or 'a wrong signature'}); check "
+                f"the certificates of QNetd can't be used ({str(error) or 'a wrong signature'}); check "
                 "/etc/corosync/qnetd/nssdb there"
             ) from None
         if certificate.public_key() != key.public_key():
