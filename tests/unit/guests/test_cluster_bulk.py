@@ -13,9 +13,10 @@ import guests_world
 import pytest
 
 from kvorum.core.errors import ParameterError, PermissionDenied, Unreachable
+from kvorum.guests.high_availability import HighAvailability, Wanted
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods import cluster_bulk
-from kvorum.interface import Caller, Identity, Peers, Router, Services
+from kvorum.interface import Caller, Identity, Peers, Router, Services, Work
 from kvorum.server import packages
 from kvorum.tasks import TaskRunner
 from kvorum.tasks.archive import Archive
@@ -39,11 +40,25 @@ class Rights:
         return frozenset()
 
 
+class Ha(HighAvailability):
+    """Records the requests for the guests in ``managed``, and carries none of them out."""
+
+    def __init__(self) -> None:
+        self.managed, self.asked = set[int](), list[tuple[str, int, str]]()
+
+    def work(self, wanted: Wanted) -> Work | None:
+        async def run(log: object) -> None:
+            self.asked.append((wanted.action, wanted.vmid, wanted.target))
+
+        return Work(f"ha{wanted.action}", str(wanted.vmid), run) if wanted.vmid in self.managed else None
+
+
 class Daemons(Peers):
     """The daemons of two nodes, which call each other. The nodes in ``away`` don't answer."""
 
     def __init__(self, world: Any, root: Path) -> None:
         self.world, self.away = world, set[str]()
+        self.ha = Ha()
         self.runners: dict[str, TaskRunner] = {}
         self.callers: dict[str, Caller] = {}
         for name, node in world.nodes.items():
@@ -54,6 +69,7 @@ class Daemons(Peers):
             self.runners[name] = TaskRunner(partial(str, name), archive)
             services.add(TaskRunner, self.runners[name])
             services.add(Peers, self)
+            services.add(HighAvailability, self.ha)
             self.callers[name] = Caller(node.store, services, Rights(), self.runners[name])
 
     async def call(
@@ -79,7 +95,8 @@ class Daemons(Peers):
         self, action: str, given: Mapping[str, str] | None = None, who: Identity = ROOT
     ) -> tuple[str, list[str]]:
         """Runs a bulk action on n1. Returns its status, and the types and users of all finished tasks."""
-        match = ROUTER.match("POST", f"/cluster/bulk-action/guest/{action}")
+        path = f"/nodes/n1/{action}" if action.endswith("all") else f"/cluster/bulk-action/guest/{action}"
+        match = ROUTER.match("POST", path)
         pairs = list((given or {}).items())
         self.callers["n1"].authorise(match, who, pairs)
         upid = str(await self.callers["n1"].call(match, who, pairs))
@@ -124,6 +141,39 @@ async def test_each_guest_gets_a_task_on_its_node_as_the_calling_user(daemons: D
     assert daemons.states()[101] == "running", "a start lets go on what stands still"
     assert (await daemons.bulk("shutdown", {"timeout": "0"}))[0] == "OK"
     assert set(daemons.states().values()) == {"stopped"}
+
+
+@pytest.mark.parametrize(
+    ("action", "given", "request_to_ha"),
+    [
+        ("start", {}, "start"),
+        ("startall", {}, "start"),
+        ("shutdown", {}, "shutdown"),
+        ("stopall", {}, "shutdown"),
+        ("migrate", {"target": "n2", "online": "1"}, "migrate"),
+        ("migrateall", {"target": "n2"}, "migrate"),
+    ],
+)
+async def test_every_bulk_action_leaves_a_guest_under_ha_to_ha(
+    daemons: Daemons, action: str, given: dict[str, str], request_to_ha: str
+) -> None:
+    if request_to_ha != "start":
+        await daemons.bulk("start", {"vms": "100"})
+    daemons.ha.managed.add(100)
+    before = daemons.states()
+    assert (await daemons.bulk(action, {"vms": "100", **given}))[0] == "OK"
+    assert daemons.ha.asked == [(request_to_ha, 100, given.get("target", ""))]
+    assert daemons.states() == before
+
+
+async def test_a_guest_under_ha_is_suspended_and_resumed_without_ha(daemons: Daemons) -> None:
+    await daemons.bulk("start", {"vms": "100"})
+    daemons.ha.managed.add(100)
+    for action, state in (("suspend", "paused"), ("start", "running")):
+        await daemons.bulk(action, {"vms": "100"})
+        assert daemons.states()[100] == state
+    assert (await daemons.bulk("migrate", {"vms": "100", "target": "n2"}))[0] == "WARNINGS: 1", "needs online"
+    assert daemons.ha.asked == []
 
 
 async def test_a_guest_that_fails_or_whose_node_is_away_is_a_warning(

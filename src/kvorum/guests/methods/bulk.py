@@ -166,6 +166,9 @@ async def migrate_all(ctx: Context, p: MigrateAll) -> Work:
     check_online(ctx, p.target)
 
     async def one(vmid: int, log: TaskLog) -> None:
+        if (work := high_availability(ctx).work(Wanted("migrate", vmid, who, target=p.target))) is not None:
+            await work.run(log)
+            return
         log.line(f"Migrating VM {vmid} to node '{p.target}'")
         options = MigrationOptions(
             vmid=vmid,

@@ -16,7 +16,9 @@ from pydantic import BeforeValidator, Field
 from kvorum.core import ids
 from kvorum.core.errors import DeadlineExceeded, KvorumError, ParameterError, PermissionDenied
 from kvorum.core.ids import Upid
+from kvorum.guests.errors import GuestError
 from kvorum.guests.hibernate.hibernation import Hibernator
+from kvorum.guests.high_availability import Wanted, high_availability
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.lifecycle.ordered import walk
 from kvorum.guests.methods.bulk import SelectedGuests, check_online, require_all_named
@@ -147,6 +149,8 @@ async def part(ctx: Context, p: Part) -> str:
     manager = ctx.service(GuestManager)
     manager.registry.file(p.vmid)
     manager.check_quorum()
+    if (work := _request_to_ha(ctx, p)) is not None:
+        return ctx.service(TaskRunner).start(work, p.user)
     acts: Mapping[Action, tuple[str, Callable[[TaskLog], Awaitable[None]]]] = {
         "start": ("qmstart", lambda log: _start(manager, p.vmid, log)),
         "shutdown": ("qmshutdown", lambda log: _shut_down(manager, p, log)),
@@ -164,6 +168,20 @@ async def part_end(ctx: Context, p: PartEnd) -> str | None:
         return (await ctx.service(TaskRunner).wait(p.upid, WAIT_S)).status
     except DeadlineExceeded:
         return None
+
+
+def _request_to_ha(ctx: Context, p: Part) -> Work | None:
+    """Returns the task that passes the action to HA, or ``None`` if this node carries it out itself.
+
+    HA does not suspend or resume guests.
+    """
+    running = ctx.service(GuestManager).running(p.vmid)
+    if p.action == "suspend" or (p.action == "start" and running is not None and running.status == "paused"):
+        return None
+    work = high_availability(ctx).work(Wanted(p.action, p.vmid, p.user, p.timeout, p.target))
+    if work is not None and p.action == "migrate" and running is not None and not p.online:
+        raise GuestError(f"can't migrate running VM {p.vmid} without --online")
+    return work
 
 
 async def _start(manager: GuestManager, vmid: int, log: TaskLog) -> None:
