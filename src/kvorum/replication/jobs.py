@@ -31,6 +31,8 @@ class Job:
     disabled: bool = False
     removing: bool = False
     """Whether the job is to be removed: the target removes its replica, then the job."""
+    keeps_replica: bool = False
+    """Whether the removal leaves the replica at the target (``remove_job local``)."""
     rate_bytes_s: float = 0.0
     """0 means no limit."""
     points: int = 1
@@ -71,6 +73,7 @@ def _job(section: Section) -> Job | None:
         boot_test=_event(section.options.get("boot-test", "")),
         disabled=section.options.get("disable", "0") not in _OFF,
         removing="remove_job" in section.options,
+        keeps_replica=section.options.get("remove_job") == "local",
         rate_bytes_s=rate,
         points=max(1, int(points)) if points.isdigit() else 1,
     )

@@ -263,7 +263,9 @@ class Runner:
 
     async def _settle_one(self, job: Job) -> None:
         node, id = self._store.node, job.id
-        if job.removing and job.target == node:
+        if job.keeps_replica:
+            await self._edit(lambda text: without(text, id))
+        elif job.removing and job.target == node:
             await self._receiver.remove(id)
             await self._edit(lambda text: without(text, id))
         elif not job.removing and job.source != node and self._here(job):

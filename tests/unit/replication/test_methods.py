@@ -167,6 +167,10 @@ async def test_the_runner_follows_jobs_and_guests(ctx: Context) -> None:
     await ctx.store.write(FILE, "local: 7777-0\n\ttarget n1\n\tremove_job full\n")
     await runner._settle()
     assert text(ctx) == "" and receiver.removed[-1] == "7777-0" and "replication-100-0" in forgotten
+    for target in ("n1", "n2"):
+        await ctx.store.write(FILE, f"local: 8888-0\n\ttarget {target}\n\tremove_job local\n")
+        await runner._settle()
+        assert text(ctx) == "" and "8888-0" not in receiver.removed
     with pytest.raises(KvorumError, match="does not run on node 'n1'"):
         runner.run_now("100-0")
     work.cancel()

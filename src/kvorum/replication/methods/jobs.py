@@ -72,7 +72,7 @@ class CreateParameters(ReplicationId):
     boot_test: BootTest = None
     disable: Boolean | None = Field(None, description="Don't run the job.")
     comment: Comment = None
-    source: NodeName | None = Field(None, description="The node that the guest is on. It is noted by itself.")
+    source: NodeName | None = Field(None, description="The guest's node. Kvorum keeps this up to date.")
     remove_job: Literal["local", "full"] | None = Field(
         None, description="Mark the job for removal; 'full' removes the replica too."
     )
@@ -85,7 +85,7 @@ class UpdateParameters(ReplicationId):
     boot_test: BootTest = None
     disable: Boolean | None = Field(None, description="Don't run the job.")
     comment: Comment = None
-    source: NodeName | None = Field(None, description="The node that the guest is on. It is noted by itself.")
+    source: NodeName | None = Field(None, description="The guest's node. Kvorum keeps this up to date.")
     remove_job: Literal["local", "full"] | None = Field(
         None, description="Mark the job for removal; 'full' removes the replica too."
     )
