@@ -15,10 +15,11 @@ from kvorum.guests.status.statistics import read_records
 from kvorum.ha import config
 from kvorum.ha.agent import Policy
 from kvorum.ha.changes import read_file
-from kvorum.ha.config import RESOURCES
+from kvorum.ha.config import GROUPS, RESOURCES
 from kvorum.ha.daemons.replicas import ReplicaFacts
 from kvorum.ha.model import NOTHING, Resource, Usage, sid_of, vmid_of
 from kvorum.ha.placement import Scheduler
+from kvorum.ha.rules import obey_group
 from kvorum.ha.status_file import FILE as MANAGER_STATUS
 from kvorum.store import File, Store
 from kvorum.store.options import cluster_option
@@ -34,7 +35,9 @@ class GuestFacts:
 
     def resources(self, *, measured: bool = False) -> dict[str, Resource]:
         """Return the resources of ha/resources.cfg, by id. With ``measured``, also what they use now."""
-        resources = dict(config.resources(read_file(self._store, RESOURCES)).entries)
+        configured = config.resources(read_file(self._store, RESOURCES)).entries
+        groups = config.groups(read_file(self._store, GROUPS)).entries
+        resources = {sid: obey_group(each, groups) for sid, each in configured.items()}
         for sid, (node, file) in self.homes(resources).items():
             size = self._sizes.of(vmid_of(sid), file)
             copies = self.replicas.copies(vmid_of(sid), file)

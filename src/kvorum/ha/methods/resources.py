@@ -57,7 +57,7 @@ class Create(Comment):
     sid: ResourceId = Field(description=SID)
     type: Literal["ct", "vm"] | None = Field(None, description="The type, which the ID has too.")
     state: _State = Field("started", description=_STATES)
-    group: ConfigId | None = Field(None, description="The HA group; rules say more than groups.")
+    group: ConfigId | None = Field(None, description="The HA group. Rules can do more than groups.")
     max_restart: int = Field(1, ge=0, description="How often a failed start is repeated on the same node.")
     max_relocate: int = Field(1, ge=0, description="On how many further nodes a start is tried.")
     failback: Boolean = Field(True, description="Return to a node that the rules prefer, once it is back.")
@@ -65,7 +65,7 @@ class Create(Comment):
 
 class Change(Update, ResourcePath):
     state: _State | None = Field(None, description=_STATES)
-    group: ConfigId | None = Field(None, description="The HA group; rules say more than groups.")
+    group: ConfigId | None = Field(None, description="The HA group. Rules can do more than groups.")
     max_restart: int | None = Field(
         None, ge=0, description="How often a failed start is repeated on the same node."
     )
