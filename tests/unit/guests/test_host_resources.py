@@ -121,3 +121,13 @@ def test_excessive_qemu_output_is_truncated_while_it_is_written(tmp_path: Path) 
         output.write(b"more\n")
     assert log.read_text().endswith("last words 2\nmore\n")
     files.shorten_output(101)
+
+
+def test_a_running_qemu_is_found_by_its_own_id_however_large(monkeypatch: pytest.MonkeyPatch) -> None:
+    pids = {100: 7, 100 + launchers.UID_COUNT: 8, 999_999_999: 9, 101: 10}
+    groups = {pid: f"0::/qemu.slice/{vmid}.scope\n" for vmid, pid in pids.items()}
+    groups[10] = "0::/system.slice/pvedaemon.service\n"
+    uids = {pid: launchers.guest_uid(vmid) for vmid, pid in pids.items()}
+    monkeypatch.setattr(launchers, "of_users", lambda *_: uids)
+    monkeypatch.setattr(launchers, "control_groups", groups.get)
+    assert SystemHostResources(Recorded()).qemus() == pids

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import grp
 import os
+import re
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from pathlib import Path
@@ -20,7 +21,7 @@ from kvorum.guests.config.drives import owner
 from kvorum.guests.errors import GuestError
 from kvorum.guests.qemu.nic import tap
 from kvorum.guests.qemu.nic.arguments import Link
-from kvorum.guests.qemu.process import Identity, of_users
+from kvorum.guests.qemu.process import Identity, control_groups, of_users
 from kvorum.systemd import Systemd
 
 if TYPE_CHECKING:
@@ -47,6 +48,15 @@ def guest_uid(vmid: int) -> int:
     Two guests have the same uid only if their ids differ by a multiple of 268,304,384.
     """
     return UID_BASE + vmid % UID_COUNT
+
+
+def _vmid_of(uid: int, groups: str) -> int:
+    """Returns a QEMU's VM id from the name of its scope, or from its uid if it has no scope yet.
+
+    The uid alone is not enough, because it repeats for large ids.
+    """
+    named = (int(vmid) for vmid in re.findall(r"/(\d+)\.scope\b", groups))
+    return next((vmid for vmid in named if guest_uid(vmid) == uid), uid - UID_BASE)
 
 
 class HostResources(ABC):
@@ -160,7 +170,7 @@ class SystemHostResources(HostResources):
 
     def qemus(self) -> dict[int, int]:
         found = of_users(UID_BASE, UID_BASE + UID_COUNT - 1, PROGRAM)
-        return {uid - UID_BASE: pid for uid, pid in found.items()}
+        return {_vmid_of(uid, control_groups(pid)): pid for pid, uid in found.items()}
 
     def bridge_exists(self, bridge: str) -> bool:
         return tap.bridge_exists(bridge)

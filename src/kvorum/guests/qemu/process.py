@@ -136,15 +136,23 @@ def state(pid: int) -> str:
 
 
 def of_users(first: int, last: int, name: str) -> dict[int, int]:
-    """Returns the pids of users' processes, by uid. The name of the program must begin with ``name``."""
+    """Returns the uids of users' processes, by pid. The name of the program must begin with ``name``."""
     found = {}
     for path in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
             uid = path.stat().st_uid
             named = first <= uid <= last and (path / "comm").read_text().startswith(name)
             if named and start_time(int(path.name)):
-                found[uid] = int(path.name)
+                found[int(path.name)] = uid
     return found
+
+
+def control_groups(pid: int) -> str:
+    """Returns the text of /proc/PID/cgroup, which is empty if the process has ended."""
+    try:
+        return Path(f"/proc/{pid}/cgroup").read_text()
+    except OSError:
+        return ""
 
 
 def bind(pid: int, cpus: Iterable[int]) -> None:
