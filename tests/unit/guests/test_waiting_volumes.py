@@ -15,7 +15,7 @@ from kvorum.guests.change import Changes
 from kvorum.guests.clone.plan import CloneOptions
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.disk_move.move import DiskMoveOptions, Mover
-from kvorum.guests.volumes.references import own_volumes
+from kvorum.guests.volumes.references import own_volumes, renamed
 
 pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no QEMU here")
 MIB = 1 << 20
@@ -144,3 +144,12 @@ async def test_a_clone_of_a_stopped_guest_has_its_pending_changes_applied(
     await node.clones.make(CloneOptions(100, 101), who="root@pam", log=world.log)
     clone = node.manager.registry.config(101)
     assert clone.settings["cores"] == "3" and clone.disks["scsi0"].options["discard"] == "on"
+
+
+def test_renaming_a_pending_volume_keeps_unreadable_pending_lines() -> None:
+    text = "memory: 32\n\n[PENDING]\ncores: many\nscsi0: local:100/vm-100-disk-0.raw\n"
+    after = renamed(
+        GuestConfig.parse(100, text), {"local:100/vm-100-disk-0.raw": "local:100/vm-100-disk-1.raw"}
+    )
+    assert after.pending.changes == {"scsi0": "local:100/vm-100-disk-1.raw"}
+    assert after.pending.unread == {"cores": "many"}

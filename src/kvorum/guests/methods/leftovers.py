@@ -31,8 +31,8 @@ class LeftoversParameters(Parameters):
 class CleanupParameters(LeftoversParameters):
     orphans: Boolean = Field(
         False,
-        description="Remove the volumes of VMs that don't exist, too: those on storages of this node alone "
-        "that 'qm disk leftovers' lists so",
+        description="Also remove this node's local volumes of VMs that don't exist. 'qm disk leftovers' "
+        "lists them.",
     )
     last_state: Vmid | None = Field(
         None, alias="last-state",

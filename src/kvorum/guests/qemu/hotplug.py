@@ -24,7 +24,7 @@ from kvorum.guests.qemu.descriptors import take_back
 from kvorum.guests.qemu.disks import controllers, disk_device, node_name
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.host_resources import LIMITS, close_links
-from kvorum.guests.qemu.iothreads import thread_of
+from kvorum.guests.qemu.iothreads import thread_name, thread_of
 from kvorum.guests.qemu.memory import dimms
 from kvorum.guests.qemu.nic.arguments import nic_device
 from kvorum.guests.qemu.plug import (
@@ -119,7 +119,8 @@ class Hotplug:
             await self._drop_descriptor(key)
         else:
             await self._forget(key)
-            await self._end_thread(f"iothread-{key}")
+            with contextlib.suppress(QmpError):  # a controller that stays still uses its thread
+                await self._end_thread(thread_name(key))
         self._note(key, False)
 
     async def catch_up(self, now: GuestConfig, then: GuestConfig, key: str) -> None:

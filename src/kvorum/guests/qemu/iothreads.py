@@ -14,11 +14,13 @@ def thread_of(config: GuestConfig, key: str) -> str | None:
     disk = config.disks.get(key)
     if disk is None or not disk.flag("iothread"):
         return None
-    if key.startswith("virtio"):
-        return f"iothread-{key}"
-    if key.startswith("scsi") and config.text("scsihw") == "virtio-scsi-single":
-        return f"iothread-virtioscsi{key.removeprefix('scsi')}"
-    return None
+    has_controller = key.startswith("scsi") and config.text("scsihw") == "virtio-scsi-single"
+    return thread_name(key) if has_controller or key.startswith("virtio") else None
+
+
+def thread_name(key: str) -> str:
+    """Returns the name that a disk's thread has, if the disk has one."""
+    return f"iothread-virtio{key}" if key.startswith("scsi") else f"iothread-{key}"
 
 
 def threads(config: GuestConfig) -> list[str]:

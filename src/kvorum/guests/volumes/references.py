@@ -13,12 +13,12 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key, is_foreign, is_own, owned, owner
-from kvorum.guests.config.pending import SECTION, Pending
+from kvorum.guests.config.pending import SECTION
 from kvorum.guests.errors import GuestError
 
 _MEMORY = "vmstate"
@@ -147,5 +147,5 @@ def _with_drives(config: GuestConfig, change: Callable[[str, Disk], Disk]) -> Gu
 
     after, pending = config.edit(changed(config.settings)), config.pending
     if waiting := changed(pending.changes):
-        after = after.with_pending(Pending({**pending.changes, **waiting}, pending.delete))
+        after = after.with_pending(replace(pending, changes={**pending.changes, **waiting}))
     return after
