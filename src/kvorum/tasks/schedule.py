@@ -60,7 +60,8 @@ def due(
         at = next_run(event, last.until)
         if at is not None and at <= now:
             repeats = repeat_missed or job.options.get("repeat-missed", "0") not in OFF
-            starts = repeats or now - at <= MISSED_S
+            recent = next_run(event, max(last.until, now - MISSED_S))
+            starts = repeats or (recent is not None and recent <= now)
             run += [id] if starts else []
             last = JobState(now, schedule, now if starts else last.ran)
             at = next_run(event, now)

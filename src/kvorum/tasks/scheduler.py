@@ -68,18 +68,23 @@ class Memory(ABC):
 
 
 class LocalMemory(Memory):
-    """The state for one node, in a file of its own."""
+    """The state for one node, in a file of its own. It stays in memory while the file can't be written."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
+        self._unwritten: dict[str, JobState] | None = None
 
     async def read(self) -> dict[str, JobState]:
+        if self._unwritten is not None:
+            return dict(self._unwritten)
         return await asyncio.to_thread(self._read)
 
     async def write(self, looked: Mapping[str, JobState]) -> bool:
         try:
             await asyncio.to_thread(durable.write, self._path, msgspec.json.encode(looked))
+            self._unwritten = None
         except OSError as error:
+            self._unwritten = dict(looked)
             log.error("jobs: can't write '%s': %s", self._path, error.strerror)
         return True
 

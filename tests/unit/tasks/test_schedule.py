@@ -36,6 +36,18 @@ def test_a_missed_run_is_made_up_for_when_wanted() -> None:
     assert due(job(**{"repeat-missed": "1"}), looked, "n1", late)[0] == ["a"]
 
 
+def test_a_run_that_is_on_time_starts_although_earlier_ones_were_missed() -> None:
+    hourly, looked = job(schedule="*:00"), {"a": JobState(NIGHT - 2.5 * HOUR, "*:00")}
+    assert due(hourly, looked, "n1", NIGHT + 60)[0] == ["a"]
+    assert due(hourly, looked, "n1", NIGHT + MISSED_S + 1)[0] == []
+
+
+async def test_a_run_is_remembered_although_the_disk_refuses_it(tmp_path: Path) -> None:
+    (tmp_path / "folder").touch()
+    memory, state = LocalMemory(tmp_path / "folder/jobs.json"), {"a": JobState(NIGHT, "21:00", NIGHT)}
+    assert await memory.write(state) and await memory.read() == state
+
+
 def test_nothing_new_is_remembered_between_runs() -> None:
     looked = due(job(), {}, "n1", NIGHT - HOUR)[1]
     assert due(job(), looked, "n1", NIGHT - 1)[1] == looked
