@@ -370,7 +370,7 @@ class CorosyncConfiguration:
 
     async def _bring_to_store(self, trial: Trial) -> None:
         """Write the running version to the store when possible. Another node may have done it already."""
-        self._reload_if_behind()
+        await asyncio.to_thread(self._reload_if_behind)
         file, local = self._store.read(CONFIGURATION), self.local()
         if not self._store.membership.quorate or file is None or local is None:
             return

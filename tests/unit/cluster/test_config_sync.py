@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import traceback
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -48,6 +49,8 @@ class Corosync(LocalCorosync):
         self.refuses = self.off = False
 
     def version(self) -> int | None:
+        callers = {frame.f_code.co_name for frame, _ in traceback.walk_stack(None)}
+        assert "try_on" not in callers, "a frozen Corosync would block the event loop"
         return None if self.off else self.runs.version
 
     def running(self) -> Running | None:

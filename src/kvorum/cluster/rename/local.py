@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import socket
 from pathlib import Path
@@ -63,12 +64,11 @@ class LocalName:
         """Make Corosync use the files on disk: with a reload, or with a restart if it does not run."""
         from kvorum.cluster.config_sync import running_version  # only pvedaemon needs this
 
-        if running_version() is None:
+        if await asyncio.to_thread(running_version) is None:
             await self._host.restart_corosync()
             return
         try:
-            with Cfg() as cfg:
-                cfg.reload()
+            await asyncio.to_thread(_reload_corosync)
         except CorosyncError as error:
             _logger.warning("corosync did not reload its configuration (%s); restarting it", error)
             await self._host.restart_corosync()
@@ -76,3 +76,8 @@ class LocalName:
     def forget_marker(self) -> None:
         """Remove the marker, because the node has only one name again."""
         self._marker.unlink(missing_ok=True)
+
+
+def _reload_corosync() -> None:
+    with Cfg() as cfg:
+        cfg.reload()
