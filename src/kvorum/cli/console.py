@@ -77,7 +77,7 @@ def _once_taken(console: WebSocketClient) -> bytes:
 def _exchange(console: WebSocketClient, wrap: Callable[[bytes], bytes], *, escape: bytes) -> None:
     """Copy bytes in both directions until either side ends, or the escape character is typed."""
     keyboard, screen = sys.stdin.fileno(), sys.stdout.fileno()
-    while True:
+    while not console.is_closed:
         ready, _, _ = select.select([keyboard, console], [], [])
         if console in ready:
             messages = console.receive()

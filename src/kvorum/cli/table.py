@@ -157,9 +157,8 @@ class Table:
                 return self.entry(program, whole[0]), words[depth:]
             if depth == len(words) or words[depth].startswith("-"):
                 about = " ".join(words[:depth])
-                raise UsageFailure(
-                    f"no command specified after '{program} {about}'".replace(" ''", "'"), about
-                )
+                typed = " ".join([program, *words[:depth]])
+                raise UsageFailure(f"no command specified after '{typed}'", about)
             word = words[depth]
             fitting = {p: t for p, t in names.items() if p[depth].startswith(word)}
             exact = {p: t for p, t in fitting.items() if p[depth] == word}

@@ -29,6 +29,8 @@ class WebSocketClient:
         self.reason = ""
         """The reason that the other side gave for closing, if any."""
         self._rest = bytearray()
+        self.is_closed = False
+        """Whether the other side has sent its close frame."""
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         self._socket.settimeout(_HANDSHAKE_TIMEOUT_S)
         key = base64.b64encode(os.urandom(16)).decode()
@@ -73,8 +75,7 @@ class WebSocketClient:
 
     def receive(self) -> list[bytes] | None:
         """Wait for data; returns the complete messages, or ``None`` if the other side has closed."""
-        data = self._socket.recv(1 << 16)
-        if not data:
+        if self.is_closed or not (data := self._socket.recv(1 << 16)):
             return None
         self._rest += data
         found: list[bytes] = []
@@ -84,7 +85,8 @@ class WebSocketClient:
                 self._send(_PONG, content)
             elif code == _CLOSE:
                 self.reason = content[2:].decode("utf-8", "replace")
-                return None
+                self.is_closed = True
+                break
             elif code in (_CONTINUED, _TEXT, _BINARY):
                 found.append(content)
         return found

@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import os
 import pty
+import socket
 import subprocess
 import sys
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -16,6 +18,7 @@ import pytest
 from aiohttp import WSCloseCode, web
 
 from kvorum.cli.main import main
+from kvorum.cli.websocket import WebSocketClient
 
 BIG = bytes(range(256)) * 1200 + b"that is all"
 """Too large for a websocket frame with a short header."""
@@ -166,3 +169,16 @@ def test_waiting_ends_with_the_process_and_at_the_deadline(
     assert main("qm", ["wait", "100"]) == 0, "it has ended meanwhile"
     assert main("qm", ["wait", "100", "--timeout", "soon"]) == 255
     assert "timeout: 'soon' is not a whole number" in capsys.readouterr().err
+
+
+def test_the_last_output_is_shown_if_it_arrives_together_with_the_close(tmp_path: Path) -> None:
+    with socket.socket(socket.AF_UNIX) as listening, ThreadPoolExecutor(1) as pool:
+        listening.bind(str(tmp_path / "socket"))
+        listening.listen()
+        opening = pool.submit(WebSocketClient, tmp_path / "socket", "/")
+        with listening.accept()[0] as server:
+            server.sendall(b"HTTP/1.1 101 Switching Protocols\r\n\r\n")
+            client = opening.result(30)
+            server.sendall(b"\x82\x03bye" + b"\x88\x05\x03\xe8off")
+            assert (client.receive(), client.receive(), client.reason) == ([b"bye"], None, "off")
+            client.close()
