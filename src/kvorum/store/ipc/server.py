@@ -218,11 +218,11 @@ class Server:
             else:
                 messages += [self._backlog[i][1] for i in range(start, len(self._backlog))]
         messages.append(stream.Holders(self._holders))
-        messages.append(stream.Members(self._membership.current))
         messages += [
             stream.Value(node, key, value, ttl)
             for (node, key), (value, ttl) in driver.values.current().items()
         ]
+        messages.append(stream.Members(self._membership.current))  # last: the client is then connected
         for message in messages:
             client.send(stream.frame(message if client.private else _public(message, self._driver.node)))
         client.ready = True
