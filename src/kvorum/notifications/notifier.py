@@ -68,7 +68,7 @@ class Notifier:
         target = configuration(self._store).targets.get(waiting.target)
         if target is None or target.disabled:
             log.info(
-                "can't send '%s', because target '%s' no longer exists",
+                "can't send '%s', because target '%s' is disabled or was removed",
                 waiting.notification.title,
                 waiting.target,
             )

@@ -9,7 +9,7 @@ from guests_world import MemoryStore
 from stand_ins import Everything
 from tenants import Rights
 
-from kvorum.backup.methods.vzdump import DefaultsQuestion, defaults
+from kvorum.backup.methods.vzdump import DefaultsQuestion, VzdumpParameters, defaults, vzdump
 from kvorum.backup.vzdump.defaults import DefaultsFile, ignored_lines, read_defaults
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.core.paths import Paths
@@ -97,3 +97,11 @@ def test_a_line_without_effect_is_named() -> None:
         "/etc/vzdump.conf line 1: 'storag' is unknown and ignored; did you mean 'storage'?",
         "/etc/vzdump.conf line 2: 'maxfiles' is unknown and ignored; use 'prune-backups: keep-last=N'",
     ]
+
+
+@pytest.mark.parametrize("storage", [{}, {"storage": "nas"}])
+async def test_own_prune_rules_need_the_right_also_on_the_default_storage(tmp_path: Path, storage) -> None:
+    ctx = await world(tmp_path, CONF, ("/storage/nas", "Datastore.AllocateSpace"), ("/vms/100", "VM.Backup"))
+    given = {"node": "n1", "vmid": "100", "prune-backups": "keep-last=1", **storage}
+    with pytest.raises(PermissionDenied, match=r"/storage/nas, Datastore.Allocate\)"):
+        await vzdump(ctx, VzdumpParameters.model_validate(given))

@@ -107,3 +107,12 @@ async def test_the_disks_of_a_job_are_shown() -> None:
         ("scsi0", True),
         ("scsi1", False),
     ]
+
+
+async def test_all_0_selects_no_guests() -> None:
+    ctx, given = context(), {"id": "a", "schedule": "21:00", "all": "0"}
+    with pytest.raises(ParameterError, match="choose the guests"):
+        await jobs.create(ctx, CreateParameters.model_validate(given))
+    await jobs.create(ctx, CreateParameters.model_validate({**given, "vmid": "100"}))
+    await jobs.update(ctx, UpdateParameters.model_validate(given))
+    assert backup_jobs(ctx.store)["a"].options["vmid"] == "100"

@@ -74,15 +74,15 @@ class BackupParameters(Parameters):
     performance: str | None = Field(None, description="Has no effect.")
     mailto: str | None = Field(
         None,
-        description="E-mail addresses that are told of the backup, instead of the notifications' targets.",
+        description="E-mail addresses that get the report, instead of the notification targets.",
     )
     mailnotification: Literal["always", "failure"] | None = Field(
-        None, description="When 'mailto' is told: always, or only of failures."
+        None, description="When 'mailto' gets the report: always, or only after a failure."
     )
     notification_mode: Literal["auto", "legacy-sendmail", "notification-system", "none"] | None = Field(
         None,
         alias="notification-mode",
-        description="How people are told. 'auto': by 'mailto' if it is set, else by the notifications.",
+        description="How to send the report. 'auto' uses 'mailto' if set, else the notification targets.",
     )
     quiet: Boolean | None = Field(None, description="Be quiet.")
     stdexcludes: Boolean | None = Field(None, description=CONTAINERS)

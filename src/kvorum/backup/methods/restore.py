@@ -27,7 +27,7 @@ from kvorum.storage.restic.storage import ResticStorage
 class RestoreParameters(GuestPath):
     archive: str = Field(description="The backup: a volume, or for root the path of a file.")
     storage: StorageName | None = Field(
-        None, description="Where all disks shall lie; else each where it was."
+        None, description="The storage for all disks. By default, each returns to its former storage."
     )
     unique: Boolean = Field(False, description="Give the network cards new addresses.")
     force: Boolean = Field(False, description="Overwrite the VM that exists.")

@@ -87,6 +87,8 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
     options = BackupOptions.of(merged, os.cpu_count() or 1)
     if options.storage:
         _need(ctx, f"/storage/{options.storage}", "Datastore.AllocateSpace")
+        if "prune-backups" in given:
+            _need(ctx, f"/storage/{options.storage}", "Datastore.Allocate")
         backup_storage(ctx.service(Storages), options.storage)
     vmids = _selected(ctx, p)
     if not vmids:
@@ -194,8 +196,6 @@ def _check_options(ctx: Context, given: Mapping[str, object]) -> None:
         raise PermissionDenied(f"only root can use '{wrong[0]}'")
     if any(name in given for name in _FOR_ADMINS):
         _need(ctx, "/", "Sys.Modify")
-    if "prune-backups" in given and "storage" in given:
-        _need(ctx, f"/storage/{given['storage']}", "Datastore.Allocate")
 
 
 async def _stop(ctx: Context) -> str:
