@@ -1,6 +1,6 @@
 """Manages guests: their configurations, their QEMU processes, and their migration between nodes.
 
-A name is imported when it is first used, because the HA manager needs only few of them.
+The exported names are imported at their first use, because the HA manager needs only a few of them.
 """
 
 from typing import TYPE_CHECKING

@@ -37,7 +37,7 @@ Say = Callable[[str], None]
 
 @dataclass(frozen=True, slots=True)
 class ConfigChange:
-    """The changes to make."""
+    """A request to set, delete or revert settings of a guest."""
 
     changes: Mapping[str, str]
     delete: frozenset[str] = frozenset()
@@ -46,7 +46,7 @@ class ConfigChange:
     destroy: bool = False
     """Whether to destroy the volumes of deleted drives."""
     rates_kib_s: Mapping[str, int] = field(default_factory=dict)
-    """Limits for the speed at which drives are filled from images, by key. A missing one or 0 is no limit."""
+    """The rate limit for importing each drive's image, by key. A missing key or 0 means no limit."""
 
     def check(self) -> None:
         """Raise ``ParameterError`` if the changes contradict each other."""
@@ -62,7 +62,7 @@ class ConfigChange:
 
 @dataclass(frozen=True, slots=True)
 class Growth:
-    """The sizes for growing a disk."""
+    """The volume of a disk that is to grow, with its current and its requested size."""
 
     volume: VolumeId
     present_bytes: int
@@ -84,8 +84,8 @@ class Changes:
     ) -> None:  # fmt: skip
         """Change settings. Returns when they are written and the running QEMU has been changed.
 
-        Raises ``ParameterError``. It either names the settings that the running guest could not apply, which
-        stay pending, or another error, and then nothing has changed.
+        Raises ``ParameterError`` in two cases. If the running guest could not apply some settings, the error
+        names them, and they stay pending. In the other case the request is invalid, and nothing has changed.
         """
         async with self._manager.exclusive(vmid, "config"):
             self._manager.check_quorum()
@@ -149,7 +149,7 @@ class Changes:
         self, vmid: int, key: str, size: str, *, who: str, digest: str = "", skiplock: bool = False,
         say: Say = lambda text: None,
     ) -> None:  # fmt: skip
-        """Grow a disk, even while its guest runs. ``size`` is the new size, or with ``+`` the difference.
+        """Grow a disk, even while its guest runs. ``size`` is the new size, or an increase (``+4G``).
 
         Raises ``KvorumError`` like ``check_growth``.
         """
@@ -181,7 +181,7 @@ class Changes:
     async def renew_cloudinit(self, vmid: int, *, who: str) -> None:
         """Write the present settings to a guest's cloud-init drive, even while the guest runs.
 
-        Raises ``GuestError`` if it has none.
+        Raises ``GuestError`` if the guest has no cloud-init drive.
         """
         async with self._manager.exclusive(vmid, "cloudinit"):
             self._manager.check_quorum()
@@ -207,7 +207,8 @@ class Changes:
     async def catch_up(self, guest: RunningGuest) -> None:
         """Apply pending changes that were waiting until the guest released a device.
 
-        If the device is to stay after all, it is plugged again. Raises ``KvorumError``.
+        If the configuration still has the released device, the device is plugged again. Raises
+        ``KvorumError``.
         """
         if not _awaited(self._registry.config(guest.vmid), guest):
             return
@@ -346,7 +347,7 @@ def reverted(config: GuestConfig, keys: Set[str]) -> GuestConfig:
 
 
 def keeping_what_waited(before: GuestConfig, after: GuestConfig) -> GuestConfig:
-    """Keep volumes as ``unused`` that only pending changes had named, if these changes are gone."""
+    """Add an ``unused`` entry for each volume that only a dropped pending change referred to."""
     waiting = before.pending.changes
     named = {disk.file for disk in (*after.disks.values(), *after.unused.values())}
     named |= {Disk.parse(value).file for key, value in after.pending.changes.items() if is_disk_key(key)}

@@ -13,7 +13,7 @@ KvorumError
     ├── StartFailed       500, QEMU did not start; includes its last output
     └── MigrationFailed   500, a migration was given up; tells where the guest is now
 
-Code that cleans up catches ``QmpError``, because a command may fail in each of the three ways.
+Code that cleans up catches ``QmpError``, because any command may fail in any of these three ways.
 """
 
 from __future__ import annotations

@@ -3,7 +3,8 @@
     if (work := high_availability(ctx).work(Wanted("start", p.vmid, ctx.identity.name))) is not None:
         return work
 
-``kvorum.ha`` registers the service. Without it, and for all other guests, the API methods act themselves.
+``kvorum.ha`` registers the service. If it is not registered, or if HA does not manage the guest, the API
+method carries out the request itself.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from kvorum.interface import Context, Work
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """A request for a guest."""
+    """A user's request to start, stop, shut down or migrate a guest."""
 
     action: Literal["start", "stop", "shutdown", "migrate"]
     vmid: int
@@ -29,7 +30,7 @@ class Wanted:
 
 
 class HighAvailability:
-    """The behaviour for guests that HA does not manage."""
+    """The interface to HA. This default implementation manages no guest; ``kvorum.ha`` overrides it."""
 
     def work(self, wanted: Wanted) -> Work | None:
         """Return the task that passes the request to HA, or ``None`` if HA does not manage the guest.

@@ -1,4 +1,4 @@
-"""Reads and writes disks by NBD (network block device protocol). It blocks, so use a thread or a process.
+"""Reads and writes disks by NBD (network block device). All calls block, so use a thread or a process.
 
 Each connection has only one pending request, and its answer always fits into the socket's buffer. So the
 server never waits for a client that has stopped reading. Otherwise, a guest's QEMU would hang together with a
@@ -20,22 +20,25 @@ from typing import NamedTuple
 from kvorum.guests.errors import GuestError
 
 CHUNK_BYTES = 128 << 10
-"""The most bytes in one read. They must fit into the buffer of a Unix socket (208 KiB on Linux)."""
+"""The maximum size of one read. The answer must fit into the buffer of a Unix socket (208 KiB on Linux)."""
 LANES = 8
-"""The most connections of one client. They are opened when they are needed."""
+"""The maximum number of connections per client. They are opened on demand."""
 WRITES_BEHIND = 2
-"""The most writes without an answer, unless a client is opened with another number."""
+"""The default for how many writes may be in flight, that is, sent but not yet answered."""
 _CHUNKS_PER_LANE = 4
-"""Fewer chunks are not worth another connection, which takes several round trips."""
+"""The minimum number of chunks that justifies another connection. Connecting takes several round trips."""
 DEADLINE_S = 60.0
 GRANULARITY = 64 << 10
 _MOST_TRIM_BYTES = 1 << 30
 _SEND_BYTES = 2 << 20
 """The size of the buffer for sent data. It has room for a whole write, so the client need not wait."""
 _SNDBUFFORCE = 32
-"""``SO_SNDBUFFORCE``, which Python does not have: root may exceed the system's limit."""
+"""``SO_SNDBUFFORCE``, which Python lacks. It lets root exceed the system's limit for send buffers."""
 _STATUS_BYTES = 32 << 20
-"""The most bytes in one status request. If each extent has 4 KiB, the answer has 8 bytes for each: 64 KiB."""
+"""The largest range of one block status request.
+
+The answer takes 8 bytes per extent, so it has 64 KiB if every extent covers 4 KiB.
+"""
 
 _OPTION_MAGIC, _OPTION_REPLY_MAGIC = 0x49484156454F5054, 0x3E889045565A9
 _GO, _STRUCTURED_REPLY, _SET_META_CONTEXT = 7, 8, 10
@@ -67,7 +70,8 @@ class Extent(NamedTuple):
 class NbdClient:
     """A client of one export. ``context`` selects what ``extents`` returns: allocation or a dirty bitmap.
 
-    With ``by_blocks``, no answer that spans several blocks of ``GRANULARITY`` is relied on.
+    With ``by_blocks``, the client reads data and verifies holes one block of ``GRANULARITY`` at a time. This
+    is for servers whose answers can be wrong if they span several blocks.
     """
 
     def __init__(
@@ -154,9 +158,9 @@ class NbdClient:
         self._lanes[0].ask(_WRITE, offset, len(data), data)
 
     def write_behind(self, offset: int, data: bytes | memoryview) -> None:
-        """Write a range while the server still writes former ones. ``flush`` reports errors.
+        """Send a write without waiting for its answer. ``flush`` reports errors.
 
-        Until then, ranges may be written in any order, so they must not overlap.
+        Before ``flush``, the server may write the ranges in any order, so they must not overlap.
         """
         self._send_behind(_WRITE, offset, len(data), data)
 
@@ -174,8 +178,8 @@ class NbdClient:
         """Tell the server of a point in time that a range will not be read again.
 
         From then on, the guest can overwrite this range without a copy of its old content. Does nothing if
-        the server has no use for this. QEMU 7.2 aborts if a range does not begin and end with a block of its
-        copies, so incomplete blocks are left out.
+        the server does not support trim. QEMU 7.2 aborts if a range is not aligned to the blocks of its
+        copy-before-write filter, so partial blocks are left out.
         """
         if not self._lanes[0].can_trim:
             return
@@ -184,7 +188,7 @@ class NbdClient:
             self._lanes[0].ask(_TRIM, at, min(_MOST_TRIM_BYTES, end - at))
 
     def finish(self) -> None:
-        """Wait until the server has written everything, perhaps only to its memory."""
+        """Wait until the server has answered all writes. The data is not durable before ``flush``."""
         for lane in self._lanes:
             lane.settle()
 

@@ -1,7 +1,7 @@
 """Checks whether an operation on a guest is possible, before its task begins.
 
 Each function raises ``KvorumError`` and changes nothing. While another operation holds the guest, the guest's
-state may still change. Then everything that depends on this state is left to the task.
+state may still change. In that case, the checks that depend on this state are left to the task.
 """
 
 from __future__ import annotations

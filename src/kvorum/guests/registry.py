@@ -138,7 +138,7 @@ class Registry:
     async def replace(self, before: GuestConfig, after: GuestConfig, *, who: str, digest: str = "") -> None:
         """Write a changed configuration. Raises ``Conflict`` if its file has changed since ``before``.
 
-        ``before`` must be a configuration that was read here, or the last one that was written here.
+        ``before`` must have been read from this registry, or be the last configuration that it wrote.
         """
         file = self.file(before.vmid)
         written, version = self._written.get(before.vmid, (None, None))

@@ -8,7 +8,7 @@ from kvorum.interface import Context
 
 
 class GuestReplication:
-    """The behaviour for guests that are not replicated."""
+    """The interface to replication. This default implementation treats every guest as not replicated."""
 
     def check_drives(self, vmid: int, drives: Mapping[str, str]) -> None:
         """Raise ``ParameterError`` for drives that the guest's replication jobs can't replicate.

@@ -11,11 +11,11 @@ from kvorum.interface import Context, Work
 
 @dataclass(frozen=True, slots=True)
 class RestoreOptions:
-    """The options of a restoration."""
+    """The options for restoring a guest from a backup."""
 
     vmid: int
     archive: str
-    """The volume of a backup. For root, also the path of a file."""
+    """The backup's volume id. Root may also give the path of a file."""
     storage: str = ""
     """The storage for all disks; empty for their former storages."""
     unique: bool = False

@@ -131,7 +131,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
 async def _end_earlier_operations(
     manager: GuestManager, hibernator: Hibernator, points: PointsInTime
 ) -> None:
-    """End what an earlier daemon did with the guests that answer: points in time, clones, hibernations."""
+    """Clean up an earlier daemon's points in time, clones and hibernations, for guests whose QEMU answers."""
     answering = [guest for guest in manager.all_running() if guest.answers.is_set()]
     for guest in answering:
         await _quietly(f"VM {guest.vmid}", points.end_earlier(guest), SETTLE_DEADLINE_S)
@@ -174,7 +174,7 @@ async def _recover(
 
 
 async def _quietly(what: str, work: Awaitable[None], deadline_s: float | None = None) -> None:
-    """Log errors of one clean-up, so that the others continue."""
+    """Run one clean-up and log its errors instead of raising them, so that the other clean-ups continue."""
     try:
         async with asyncio.timeout(deadline_s):
             await work
@@ -185,7 +185,7 @@ async def _quietly(what: str, work: Awaitable[None], deadline_s: float | None = 
 
 
 async def _facts(paths: Paths) -> NodeFacts:
-    """Find out what QEMU supports. Without QEMU the node still runs, and starting a guest tells why."""
+    """Find out what QEMU supports. Without QEMU the daemon still runs, but starting a guest fails."""
     try:
         facts = await find_facts(paths.run)
     except KvorumError as error:

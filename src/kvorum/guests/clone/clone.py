@@ -1,8 +1,8 @@
 """Clones a guest: copies its settings to a new id, and copies its disks or creates linked ones.
 
-The new guest has the lock ``clone`` from the first write to the store to the last, which decides. Until then
-it is no valid guest: everything created for it is recorded (``Unfinished``), and is removed after an
-interruption.
+The new guest has the lock ``clone`` from the first write to the store until the last, which commits the
+clone. Until then it is not a valid guest: everything created for it is recorded (``Unfinished``), and is
+removed after an interruption.
 """
 
 from __future__ import annotations
@@ -111,7 +111,7 @@ class Clones:
 
     @contextlib.asynccontextmanager
     async def _original(self, options: CloneOptions) -> AsyncIterator[None]:
-        """Hold the original, so that it does not change. Templates are not held, because they never do."""
+        """Hold the original so that it can't change. A full clone of a template does not need to hold it."""
         config = self._registry.config(options.vmid)
         if config.template and not options.linked(config):
             yield
@@ -148,7 +148,7 @@ class Clones:
         return _Copy(key, disk, source, target, wanted or target.capabilities.formats[0])
 
     def _check_node(self, options: CloneOptions, config: GuestConfig, copies: list[_Copy]) -> None:
-        """Check that the other node can use all storages of a clone that is created for it."""
+        """If the clone is for another node, check that the target can use all of the clone's storages."""
         if not options.node or options.node == self._store.node:
             return
         if options.node not in (nodes := self._store.membership.nodes):
@@ -264,7 +264,7 @@ class Clones:
     async def _finish(
         self, options: CloneOptions, clone: GuestConfig, made: Mapping[str, Disk], who: str
     ) -> None:
-        """Complete the clone with the deciding write, which adds its drives and unlocks it on its node."""
+        """Commit the clone with one write that adds its drives, unlocks it, and moves it to its node."""
         whole = clone.edit({key: str(disk) for key, disk in made.items()}, frozenset({"lock"}))
         if not options.node or options.node == self._store.node:
             await self._registry.replace(clone, whole, who=who)

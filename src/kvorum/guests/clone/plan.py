@@ -35,12 +35,12 @@ class CloneOptions:
     node: str = ""
     """The node for the clone; empty for this one."""
     storage: str = ""
-    """The storage for its disks; empty for those of the original."""
+    """The storage for the clone's disks; empty to use the same storages as the original."""
     format: str = ""
     rate_kib_s: int = 0
     pool: str = ""
     mac_prefix: str = MAC_PREFIX
-    """The prefix of its cards' new MAC addresses."""
+    """The prefix of the new MAC addresses for the clone's network cards."""
 
     def linked(self, config: GuestConfig) -> bool:
         """Returns whether the clone's disks are linked to those of the original."""
@@ -103,7 +103,8 @@ def cloudinit_drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:
 def clone_of(config: GuestConfig, options: CloneOptions, file: str) -> GuestConfig:
     """Returns the clone's configuration. It is locked, because it still names the original's drives.
 
-    Network cards get new addresses, and the firmware gets new ids if it had any, because they must be unique.
+    Network cards get new MAC addresses. The SMBIOS UUID and ``vmgenid`` are regenerated if they are set. All
+    of these must be unique.
     """
     settings = {
         key: value

@@ -26,8 +26,8 @@ async def copy_running(
 ) -> None:
     """Copy drives to files. All copies are from the same instant, and the guest continues as before.
 
-    ``targets`` has the path, the format and the drive's size in bytes, by key. The agent freezes the guest's
-    file systems for this instant, if it can. Raises ``GuestError``.
+    ``targets`` maps each drive's key to the copy's path, its format, and the drive's size in bytes. The agent
+    freezes the guest's file systems for that instant, if it can. Raises ``GuestError``.
     """
     nodes = {key: _node(*target) for key, target in targets.items()}
     if not nodes:
@@ -50,7 +50,7 @@ async def copy_running(
 
 
 async def give_up_earlier(manager: GuestManager, guest: RunningGuest) -> None:
-    """End the copies that a dead daemon has left in a guest's QEMU. Those of a migration are not touched."""
+    """Cancel the mirror jobs that a dead daemon left in a guest's QEMU, except those of a migration."""
     registry = manager.registry
     if guest.record.incoming or not registry.exists(guest.vmid) or registry.lock(guest.vmid) == "migrate":
         return

@@ -65,7 +65,8 @@ class Templates(Settler):
     async def make(self, vmid: int, disk: str = "", *, who: str, log: TaskLog) -> None:
         """Convert a guest to a template. With ``disk``, convert only this disk to a base. Can be repeated.
 
-        Raises ``KvorumError``. The guest may be a template then; another call converts the remaining disks.
+        Raises ``KvorumError``. The guest may already be a template after an error; another call converts the
+        remaining disks.
         """
         async with self._manager.exclusive(vmid, "make it a template"):
             config = await next_start.applied(
@@ -106,7 +107,7 @@ class Templates(Settler):
                 self.left.set()
 
     async def _convert(self, config: GuestConfig, only: str, log: TaskLog) -> None:
-        """Convert the disks to bases. Writes their new names even if one fails."""
+        """Convert the disks to bases. If one fails, still saves the new names of those before it."""
         bases: dict[str, str] = {}
         try:
             for key, disk in plan.drives(config, "").items():

@@ -9,7 +9,7 @@ VOLUME_BYTES = 4 << 20
 
 
 def disc(label: str, files: Mapping[str, str]) -> bytes:
-    """Returns the image of a CD with these texts, by path. Raises ``ValueError`` if they are too large."""
+    """Returns an ISO image with ``files`` (path to content). Raises ``ValueError`` if they are too large."""
     import pycdlib  # imported here, because only the creation of drives needs it
 
     iso = pycdlib.PyCdlib()

@@ -1,4 +1,4 @@
-"""Creates the texts of a cloud-init drive from the guest's settings. Pure: equal settings give equal texts.
+"""Generates the files of a cloud-init drive from the guest's settings. Pure and deterministic.
 
 The formats are described in cloud-init's manual: "NoCloud" (user-data, meta-data, network-config version 1,
 vendor-data) and "Config drive" version 2 (OpenStack's meta_data.json, and the network as interfaces(5), which
@@ -65,7 +65,7 @@ _BREAKS = {number: f"\\u{number:04x}" for number in (0x7F, 0x85, 0x2028, 0x2029,
 
 
 def _text(value: str) -> str:
-    """Returns a YAML scalar."""
+    """Returns the string quoted as a YAML scalar."""
     return json.dumps(value, ensure_ascii=False).translate(_BREAKS)
 
 

@@ -1,7 +1,7 @@
 """Creates a guest's cloud-init drive on its storage, and updates it when the settings have changed.
 
-The configuration records the content of the drive (``[special:cloudinit]``). So it shows which changes are
-pending.
+The section ``[special:cloudinit]`` of the configuration records the settings that the drive was written with.
+Comparing it with the current settings shows which changes are pending.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class CloudInit:
     async def allocate(
         self, vmid: int, storage: str, reserving: Reserving = reserve_silently, like: VolumeId | None = None
     ) -> VolumeId:
-        """Create the volume for a guest's drive. Uses an existing one: ``write`` replaces the content.
+        """Create the volume for a guest's drive. Reuses an existing one, since ``write`` overwrites it.
 
         The volume gets the same file format as ``like`` if the storage supports it.
         """
@@ -57,7 +57,7 @@ class CloudInit:
         return await kind.allocate(owner(volume) or vmid, VOLUME_BYTES, kind.format(volume), name, reserving)
 
     async def texts(self, config: GuestConfig) -> dict[str, str]:
-        """Returns the texts for the drive: ``user``, ``network``, ``meta``, and a snippet for ``vendor``.
+        """Returns the drive's ``user``, ``network`` and ``meta`` data, and ``vendor`` if a snippet sets it.
 
         Raises ``GuestError`` with the name of a snippet that can't be read.
         """
@@ -153,7 +153,7 @@ def _volume(kind: StorageKind, vmid: int, like: VolumeId | None) -> VolumeId:
 
 
 def new_drive(disk: Disk) -> str | None:
-    """Returns the storage for a new drive (``STORAGE:cloudinit``), or ``None``."""
+    """Returns the storage if ``disk`` requests a new drive (``STORAGE:cloudinit``), else ``None``."""
     volume = disk.volume
     return volume.storage if volume is not None and volume.name == "cloudinit" else None
 
@@ -172,7 +172,7 @@ def _read(path: Path) -> str:
 
 
 async def _replace(path: Path, format: str, image: bytes) -> None:
-    """Replace the content of a drive, in the format of its name. Raises ``OSError`` or ``StorageError``.
+    """Replace the content of a drive, in the given image format. Raises ``OSError`` or ``StorageError``.
 
     A file is replaced as a whole, because the old one may have any size, format and owner, or be a link. A
     block device is overwritten.

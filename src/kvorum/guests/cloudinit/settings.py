@@ -70,7 +70,7 @@ class Cloud:
 
 
 def masked(config: GuestConfig) -> GuestConfig:
-    """Replace the password in a configuration before it is shown."""
+    """Returns the configuration with ``cipassword`` masked, for display."""
     return config.edit({"cipassword": MASK}) if "cipassword" in config.settings else config
 
 

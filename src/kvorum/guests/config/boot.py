@@ -9,13 +9,14 @@ from kvorum.guests.config.model import GuestConfig
 
 
 def joined(config: GuestConfig, changes: Mapping[str, str]) -> tuple[dict[str, str], str]:
-    """Returns the new setting ``boot`` and a sentence for the task's log; both can be empty.
+    """Returns the change to ``boot`` and a line for the task's log. Either can be empty.
 
     A guest that was created without disks boots from its CD drives, then from the network. Its first disk
     goes before them. Any other order was chosen by a user and stays. Nothing is decided if the change sets
     ``boot`` itself.
 
-    A guest without ``boot`` boots from its first disk. It keeps that disk when a further one comes before it.
+    A guest without ``boot`` boots from its first disk. If a new disk sorts before that disk, ``boot`` is set
+    so that the guest still boots from the old one.
     """
     before = config.edit(config.pending.changes)
     after = before.edit(changes)
@@ -27,7 +28,7 @@ def joined(config: GuestConfig, changes: Mapping[str, str]) -> tuple[dict[str, s
     if "boot" not in before.settings:
         return {}, ""
     order = boot_order(before.settings["boot"])
-    if new in order or any(len(name) == 1 for name in order):  # a letter also stands for later disks
+    if new in order or any(len(name) == 1 for name in order):  # legacy letters cover new disks too
         return {}, ""
     drives = [name for name in order if name in before.disks]
     cards = [name for name in order if name in before.nics]

@@ -27,7 +27,7 @@ class IpConfig:
     ip: str
     gateway: str
     ip6: str
-    """Like ``ip``, or ``auto`` for router advertisements."""
+    """The IPv6 address in the same form as ``ip``, or ``auto`` to use router advertisements (SLAAC)."""
     gateway6: str
 
     @classmethod

@@ -2,12 +2,12 @@
 
 A file has notes as comments and ``key: value`` lines, then ``[sections]``: snapshots (by name), ``[PENDING]``
 and ``[special:…]``. ``render`` returns exactly the text that was read, with its encoding, line ends, order
-and meaningless lines. An edit changes only the lines of its settings. New keys are inserted in alphabetical
+and unparsable lines. An edit changes only the lines of its settings. New keys are inserted in alphabetical
 order.
 
-No text is refused. Lines end with a newline; only in a file without any newline, they end with a carriage
-return. Invisible characters around keys and values are ignored. A setting without a value is not set. If a
-key occurs several times, its last line counts.
+Parsing never fails. Lines end with a newline, or with a carriage return if the file has no newline at all.
+Invisible characters around keys and values are ignored. A setting without a value is not set. If a key occurs
+several times, its last line counts.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Part:
     """The main part of a file, or one section with its title."""
 
     name: str
-    """Empty for the main part."""
+    """The section's name; empty for the main part."""
     first: int
     """The index of its first line, counted from 0."""
     lines: tuple[str, ...]
@@ -70,7 +70,7 @@ class Part:
         )
 
     def unread(self) -> Iterator[tuple[int, str]]:
-        """Returns the lines that are no setting, comment or title, with their numbers."""
+        """Returns the numbers and texts of the lines that are not a setting, a comment or a section title."""
         settings = {number for number, _, _ in self.entries}
         for number, line in enumerate(self.lines, start=self.first + 1):
             if number in settings:
@@ -103,7 +103,7 @@ class Document:
         return self.mark + "".join(self.lines)
 
     def where(self, line: int) -> str:
-        """Returns a line's place, as words for an error message."""
+        """Returns a line's location for an error message, such as ``100.conf line 3``."""
         return f"{self.file} line {line}" if self.file else f"line {line}"
 
     @cached_property
@@ -211,7 +211,7 @@ class Document:
         return rest
 
     def _set(self, lines: list[str], key: str, value: str) -> bool:
-        """Set a key in its present line, unless it has this value already. Returns whether it has a line."""
+        """Update a key's existing line if its value differs. Returns false if the key has no line."""
         text = _setting(key, value)
         places = [index for index, line in enumerate(lines) if _key(line) == key]
         if not places:

@@ -25,7 +25,7 @@ _NO_DISKS = {
     "snippets": "a snippet, not a disk; choose a disk image",
     "vztmpl": "a container template, not a disk; choose a disk image",
 }
-"""Volumes that are no disk images, with the error message for their use as a disk."""
+"""Content types other than disk images, each with the error message for using such a volume as a disk."""
 
 
 def is_disk_key(key: str) -> bool:
@@ -59,10 +59,10 @@ def carries_itself(key: str, disk: Disk, *, running: bool) -> bool:
 
 
 def owner(volume: VolumeId) -> int | None:
-    """Returns the id of the guest that a volume belongs to, by the name of its folder or else of its file.
+    """Returns the id of the guest that owns a volume, from its folder's name or else its file's name.
 
-    Returns ``None`` if it is no guest's image, for example an ISO image. There may be no guest with this id:
-    the Kubernetes CSI plugin names its volumes in the same way.
+    Returns ``None`` if the volume is not a guest's image, for example an ISO image. A guest with the returned
+    id need not exist: the Kubernetes CSI plugin names its volumes in the same way.
     """
     name = _own_name(volume)
     match = _FOLDER.fullmatch(name) or _FILE.fullmatch(name)
@@ -70,7 +70,7 @@ def owner(volume: VolumeId) -> int | None:
 
 
 def base_owner(volume: VolumeId) -> int | None:
-    """Returns the id that the base of a linked clone belongs to. ``None`` if the volume has no base."""
+    """Returns the id of the guest that owns a linked clone's base. ``None`` if the volume has no base."""
     base = _BASE.match(volume.name)
     return owner(VolumeId(volume.storage, base[0].removesuffix("/"))) if base else None
 
@@ -84,7 +84,7 @@ def content(volume: VolumeId) -> str:
 def misuse(disk: Disk) -> str:
     """Returns why a drive can't use its volume, with the remedy; empty if it can.
 
-    A disk needs an image. A CD drive needs an ISO image or an image. QEMU never opens anything else.
+    A disk needs a disk image. A CD drive needs an ISO image or a disk image. QEMU never opens anything else.
     """
     volume = disk.volume
     kind = content(volume) if volume is not None else "images"
@@ -94,10 +94,10 @@ def misuse(disk: Disk) -> str:
 
 
 def is_foreign(vmid: int, disk: Disk) -> bool:
-    """Returns whether a drive's volume belongs to somebody else.
+    """Returns whether a drive's volume is foreign: its name does not carry this guest's id.
 
-    Such a volume is not moved, renamed or removed with this guest. CDs never count, because guests share
-    them, nor do cloud-init drives, because each guest gets a new one.
+    Such a volume is not moved, renamed or removed with this guest. CDs are never foreign, because guests
+    share them. Neither are cloud-init drives, because each guest gets a new one.
     """
     disc = disk.is_cdrom or is_cloudinit(disk)
     return disk.volume is not None and not disc and owner(disk.volume) != vmid
@@ -106,14 +106,14 @@ def is_foreign(vmid: int, disk: Disk) -> bool:
 def is_own(vmid: int, volume: VolumeId) -> bool:
     """Returns whether a volume certainly belongs to this guest, so that it may be removed with it.
 
-    Both the name of its folder and the name of its file must say so.
+    The file's name must carry the guest's id, and so must the folder's name if there is a folder.
     """
     file = _FILE.fullmatch(_own_name(volume))
     return file is not None and int(file[1]) == vmid == owner(volume)
 
 
 def owned(vmid: int, disk: Disk) -> VolumeId | None:
-    """Returns the drive's volume if it certainly belongs to this guest (``is_own``) and is no CD."""
+    """Returns the drive's volume if it certainly belongs to this guest (``is_own``) and is not a CD."""
     volume = disk.volume
     own = volume is not None and is_own(vmid, volume)
     return volume if own and (not disk.is_cdrom or is_cloudinit(disk)) else None
@@ -140,7 +140,7 @@ def taken_up(settings: Mapping[str, str], made: Mapping[str, str]) -> frozenset[
 
 
 def free_key(family: str, taken: Iterable[str]) -> str:
-    """Returns the first numbered setting of a family that is free."""
+    """Returns the first free key of a numbered family, such as ``unused2`` for ``unused``."""
     used = frozenset(taken)
     return next(key for number in range(10_000) if (key := f"{family}{number}") not in used)
 

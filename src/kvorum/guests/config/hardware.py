@@ -1,6 +1,6 @@
 """Parses further hardware settings: random numbers, watchdog, sound, NUMA nodes, SMBIOS, USB and start order.
 
-Each class parses a property string. An error is one sentence.
+Each class parses a property string, and raises ``ValueError`` with a one-sentence message.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ def known(parts: Mapping[str, str], what: str, names: Iterable[str]) -> None:
 
 
 def one_of(parts: Mapping[str, str], key: str, default: str, words: tuple[str, ...]) -> str:
-    """Returns a property that must be one of some words. Raises ``ValueError``."""
+    """Returns a property's value. Raises ``ValueError`` unless the value is one of ``words``."""
     value = parts.get(key, default)
     if value not in words:
         raise ValueError(f"{key}={value}: choose one of {', '.join(words)}")
@@ -158,7 +158,7 @@ _UUID = re.compile(r"[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}")
 
 @dataclass(frozen=True, slots=True)
 class Smbios:
-    """The machine's identity in the firmware (SMBIOS type 1), in the order of the setting."""
+    """The machine's identity in the firmware (SMBIOS type 1). ``fields`` keeps the order of the setting."""
 
     fields: Mapping[str, str]
 
@@ -176,7 +176,7 @@ class Smbios:
 
 
 def _decoded(key: str, value: str) -> str:
-    """Decode a text in UTF-8 or Windows-1252. The padding may be missing."""
+    """Decode base64 that holds UTF-8 or Windows-1252 text. The base64 padding may be missing."""
     try:
         data = base64.b64decode(value.rstrip("=") + "=" * (-len(value.rstrip("=")) % 4), validate=True)
         return plain_text.readable(data.decode("utf-8", "surrogateescape"))
@@ -190,7 +190,7 @@ _USB_PORT = re.compile(r"(\d+)-(\d+(?:\.\d+)*)")
 
 @dataclass(frozen=True, slots=True)
 class Usb:
-    """A USB device: one of the host (by ids or port), a mapping's name, or a SPICE channel."""
+    """A USB device: a host device (by vendor and product id, or by port), a mapping, or a SPICE channel."""
 
     host: str
     """The value in the configuration."""
@@ -227,9 +227,9 @@ class Startup:
 
     order: int | None
     up_s: int | None
-    """The waiting time after its start."""
+    """The delay after this guest's start, before the next guests start."""
     down_s: int | None
-    """The time limit for its shutdown."""
+    """The time limit for this guest's shutdown."""
 
     @classmethod
     def parse(cls, text: str) -> Startup:

@@ -88,9 +88,9 @@ MEANINGS: Mapping[str, str] = {
     "vmstatestorage": "The storage for the memory of snapshots and suspended VMs.",
     "watchdog": "A virtual watchdog, which resets the VM if the guest hangs.",
 }
-"""Setting, or family of numbered settings, to its meaning."""
+"""The help text of each setting. A numbered family, such as ``scsi``, has one entry."""
 
 
 def meaning(key: str) -> str:
-    """Returns the meaning of a setting, such as ``cores`` or ``scsi0``; empty for settings of the node."""
+    """Returns the meaning of a setting, such as ``cores`` or ``scsi0``; empty for internal settings."""
     return MEANINGS.get(key) or MEANINGS.get(key.rstrip("0123456789"), "")

@@ -101,7 +101,10 @@ class GuestConfig:
     def changed(
         self, changes: Mapping[str, str], delete: frozenset[str], destroy: frozenset[str] = frozenset()
     ) -> GuestConfig:
-        """Like ``edit``, but keep the volumes of removed drives as ``unused``, except ``destroy``."""
+        """Like ``edit``, but keep the volumes of removed drives as ``unused``.
+
+        The drives whose keys are in ``destroy`` get no ``unused`` entry.
+        """
         foreign = {key for key, disk in self.disks.items() if is_foreign(self.vmid, disk)}
         own = {key: value for key, value in self.settings.items() if key not in foreign}
         kept = kept_volumes(own, delete - destroy, changes)
@@ -156,7 +159,7 @@ class GuestConfig:
 
     @property
     def lock(self) -> str | None:
-        """The operation that holds the guest."""
+        """The operation that has locked the guest, such as ``backup``; ``None`` if it is not locked."""
         return self.settings.get("lock")
 
     @property
@@ -229,7 +232,7 @@ class GuestConfig:
 
     @property
     def host_usbs(self) -> dict[str, Usb]:
-        """The USB devices of a node, without SPICE channels."""
+        """The host's USB devices that are passed to the guest. SPICE channels are left out."""
         return {key: usb for key, usb in self.usbs.items() if not usb.spice}
 
     @property

@@ -3,7 +3,7 @@
 The table follows the schema of the API (pve-apidoc.json). Numbered families (``net[n]``) have one entry. A
 check raises ``ValueError`` with a sentence. ``spelled`` normalizes a value, however it was typed. ``shown``
 converts it to the type that the schema gives for answers. Some settings are for hardware that this version
-does not support. They are kept, but a guest that has one can't start (``unsupported``).
+does not support. Such settings are kept, but a guest that has one can't start (``unsupported``).
 """
 
 from __future__ import annotations
@@ -83,7 +83,7 @@ def spelled(key: str, value: str) -> str:
 
 
 def shown(key: str, value: str) -> object:
-    """Returns a value for answers of the API: a number if the schema has a number or a boolean."""
+    """Returns a value as the API shows it: numbers and booleans become numbers, the rest stays a string."""
     try:
         return option(key).show(value)
     except ValueError:
@@ -117,7 +117,7 @@ def number(low: float, high: float) -> Option:
 
 
 def choice(*words: str) -> Option:
-    """Returns the option for one of some words."""
+    """Returns the option for a value that must be one of ``words``."""
 
     def run(text: str) -> str:
         if text not in words:
@@ -151,7 +151,7 @@ def properties(text: str) -> str:
 
 
 def drive(text: str) -> str:
-    """Like ``properties``, with the volume first and without its key."""
+    """Normalize a drive like ``properties``, and put its volume first, without ``file=`` or ``volume=``."""
     return str(devices.Disk.parse(properties(text)))
 
 
@@ -161,7 +161,7 @@ def formed(check: Check, allowed: str) -> Option:
 
 
 def listed(separator: str, *, once: bool = False) -> Callable[[str], str]:
-    """Returns a function that writes a list with one separator. ``once`` sorts it and removes duplicates."""
+    """Returns a function that rejoins a list with ``separator``. ``once`` also sorts and deduplicates it."""
 
     def run(text: str) -> str:
         words = cloud.words(text)
@@ -343,7 +343,7 @@ def vmid_of(path: str) -> int:
 
 
 def names() -> list[str]:
-    """Returns the names of all settings that users may change, sorted. Numbered ones are written out."""
+    """Returns the sorted names of all settings that users may change. Families are expanded (``net0``, …)."""
     internal = {"parent", "runningmachine", "runningcpu", "running-nets-host-mtu", "snaptime", "snapstate",
                 "vmstate", "meta"}  # fmt: skip
     numbered = [

@@ -27,7 +27,7 @@ class Pending:
     delete: Mapping[str, bool] = field(default_factory=dict)
     """The settings that are to be deleted, and whether their volumes are destroyed too."""
     unread: Mapping[str, str] = field(default_factory=dict)
-    """Changes that can't be read. They have no effect until the same setting is changed or reverted."""
+    """Changes that can't be read. They have no effect, and stay until they are replaced or reverted."""
 
     def __bool__(self) -> bool:
         return bool(self.changes or self.delete)

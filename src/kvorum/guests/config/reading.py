@@ -3,10 +3,10 @@
 A setting that can't be read has no effect, and is reported as a ``Fault``. The other settings stay in effect:
 a file is never refused as a whole. Only changes are checked strictly (``options.check``).
 
-This module also decides whether a guest may start without a setting. It may not if it would lack a disk, a
-network card or a limit, or if its hardware would change. Unknown settings are kept, and do not prevent a
-start. Protective settings stay in effect: a ``lock``, ``protection`` or ``template`` that can't be read
-counts as set. A drive keeps its volume if the volume can be read, even if its options are wrong.
+This module also decides whether a guest may start without a setting. The guest must not start if it would
+lack a disk, a network card or a limit, or if its hardware would change. Unknown settings are kept, and do not
+prevent a start. Protective settings stay in effect: a ``lock``, ``protection`` or ``template`` that can't be
+read counts as set. A drive keeps its volume if the volume can be read, even if its options are wrong.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class Fault:
     """One fault in a configuration."""
 
     key: str
-    """Empty if the line is no setting."""
+    """The setting's key; empty if the line is not a setting."""
     where: str
     cause: str
     essential: bool = False
@@ -48,7 +48,7 @@ class Fault:
         return f"{self.where}: {self.cause}"
 
     def remedy(self, vmid: int) -> str:
-        """Returns how to correct the fault, as words for an error message."""
+        """Returns the part of an error message that says how to correct the fault."""
         if not self.key or self.key != self.key.lower():
             return "correct the line in the file"
         change = f"'qm set {vmid} --"
@@ -62,7 +62,7 @@ class Reading:
     settings: dict[str, str]
     """The settings that are in effect, normalized."""
     unread: dict[str, str]
-    """The original values of all others, also of those without content, such as ``,,``."""
+    """The original values of the settings that are not in effect, including empty ones such as ``,,``."""
     faults: tuple[Fault, ...]
 
 
@@ -115,7 +115,7 @@ def _kept(key: str, value: str) -> str:
 
 
 def _odd_lines(document: Document, section: str) -> Iterator[Fault]:
-    """Returns faults for lines that are no setting, and for lines that a later one replaces."""
+    """Returns faults for lines that are not settings, and for settings that a later line overrides."""
     parts = document.parts[1:] if section else document.parts[:1]
     for part in parts:
         if part.name != section:

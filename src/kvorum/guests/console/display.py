@@ -1,7 +1,7 @@
 """Connects a client to a guest's VNC display by websocket, and takes screenshots.
 
-QEMU does not listen for VNC clients (``-vnc none``). It gets one end of a socket pair by QMP for each client,
-so other guests and users have nothing to connect to.
+QEMU does not listen for VNC clients (``-vnc none``). For each client, the daemon passes QEMU one end of a
+socket pair by QMP, so other guests and users have nothing to connect to.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ async def show(
 ) -> str:
     """Pass data between a client and a guest's display until one side ends.
 
-    Returns why it ended, or an empty text if the client has closed. Raises ``KvorumError`` if the client does
+    Returns why the console ended (empty if the client closed it). Raises ``KvorumError`` if the client does
     not know the password.
     """
     client = ByteStream(socket.receive)

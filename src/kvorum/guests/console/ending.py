@@ -6,7 +6,7 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu.guest import RunningGuest
 
 END_DEADLINE_S = 5.0
-"""QEMU closes its sockets shortly before it ends."""
+"""How long to wait for QEMU to exit after a console has closed. QEMU closes its sockets before it exits."""
 
 
 async def why_ended(manager: GuestManager, guest: RunningGuest) -> str:

@@ -42,7 +42,7 @@ class Display:
 
 @contextlib.asynccontextmanager
 async def connected(guest: RunningGuest, protocol: Literal["vnc", "spice"]) -> AsyncIterator[Display]:
-    """Connect to QEMU's display for the block. Raises ``GuestError``."""
+    """Connect to QEMU's display while the ``async with`` block runs. Raises ``GuestError``."""
     reader, writer = await _connect(guest, protocol)
     try:
         yield Display(reader, writer)
@@ -75,7 +75,7 @@ async def passed(
     display: Display,
     pieces: Callable[[bytes], Iterable[bytes]] = lambda data: (data,),
 ) -> str:
-    """Pass data both ways until one side ends. Returns why, or an empty text if the client has closed.
+    """Pass data both ways until one side ends. Returns the reason (empty if the client closed).
 
     ``pieces`` cuts the data for the client into messages.
     """

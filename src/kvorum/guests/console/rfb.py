@@ -32,7 +32,7 @@ class ByteStream:
         self._rest = b""
 
     async def exactly(self, count: int) -> bytes:
-        """Returns the next bytes. Raises ``ConnectionError`` if the other side closes before."""
+        """Returns the next ``count`` bytes. Raises ``ConnectionError`` if the other side closes first."""
         while len(self._rest) < count:
             data = await self._receive()
             if not data and data is not None:
@@ -44,7 +44,7 @@ class ByteStream:
         return found
 
     def rest(self) -> bytes:
-        """Returns the data that has arrived but was not read. Removes it."""
+        """Returns the buffered data that has not been read yet, and empties the buffer."""
         found, self._rest = self._rest, b""
         return found
 
@@ -60,8 +60,7 @@ def new_password() -> str:
 async def admit(client: ByteStream, send: Send, password: str, *, demanded: bool) -> None:
     """Carry out the handshake with a client, including its ClientInit. Consoles are always shared.
 
-    If the password is not ``demanded``, the client may choose to send none. Raises ``BadClient`` for a wrong
-    one.
+    Unless ``demanded`` is set, the client may skip authentication. Raises ``BadClient`` for a wrong password.
     """
     await send(VERSION)
     minor = _minor(await client.exactly(12))

@@ -56,7 +56,7 @@ class _Line:
         try:
             while data := await self._reader.read(CHUNK_BYTES):
                 for looker in tuple(self._lookers):
-                    with contextlib.suppress(ConnectionError):  # its own task notices the end
+                    with contextlib.suppress(ConnectionError):  # that client's task notices it
                         await looker.send(data)
         except ConnectionError:
             pass  # QEMU was ended by a signal
@@ -73,7 +73,7 @@ class SerialPorts:
         self._opening = asyncio.Lock()
 
     async def show(self, socket: WebSocket, guest: RunningGuest, port: str) -> str:
-        """Connect a client to a port until one side ends. Returns why, or an empty text if the client closed.
+        """Connect a client to a port until one side ends. Returns the reason (empty if the client closed).
 
         Raises ``KvorumError`` if the client violates the protocol.
         """

@@ -1,9 +1,9 @@
 """Manages the SPICE sessions of this node's guests.
 
 A session begins when a user gets a connection file. The client opens one connection for each channel
-(display, inputs, sound, USB, …), all with the ticket and the password of the session. The first one must come
-soon. While one is open, others may follow. The session and its task end with the last one. After that, the
-user needs a new file.
+(display, inputs, sound, USB, …), all with the ticket and the password of the session. The first channel must
+connect within ``COME_TIMEOUT_S``. While any channel is open, more may connect. The session and its task end
+when the last channel closes. After that, the user needs a new file.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ COME_TIMEOUT_S = 40.0
 """How long a session waits for its client."""
 MAX_SESSIONS, MAX_CHANNELS = 100, 64
 MAX_ASKING = 16
-"""The most channels in a session without a checked password. Everyone with the ticket can open them."""
+"""The maximum number of a session's unauthenticated channels. Anyone with the ticket can open these."""
 
 
 @dataclass(eq=False, slots=True)
@@ -114,9 +114,9 @@ class SpiceSessions:
     async def serve(
         self, session: SpiceSession, manager: GuestManager, guest: RunningGuest, log: TaskLog
     ) -> None:
-        """Wait until the session's client has come and gone. This is the session's task.
+        """Run the session's task: wait until a client has connected and disconnected again.
 
-        Raises ``KvorumError`` if no client comes, or if the guest ends or migrates before.
+        Raises ``KvorumError`` if no client connects in time, or if the guest stops or migrates first.
         """
         session.log = log
         try:
@@ -131,7 +131,7 @@ class SpiceSessions:
 
 
 async def show(socket: WebSocket, manager: GuestManager, guest: RunningGuest, session: SpiceSession) -> str:
-    """Pass the data of one channel until one side ends. Returns why, or an empty text if the client closed.
+    """Pass the data of one channel until one side ends. Returns the reason (empty if the client closed).
 
     Raises ``KvorumError`` if the client does not know the password, or if the session is ended.
     """
@@ -172,7 +172,7 @@ async def _came(session: SpiceSession, guest: RunningGuest) -> bool:
 
 
 async def _until_over(session: SpiceSession, passing: Coroutine[None, None, str]) -> str:
-    """Run ``passing`` and return its result. Raises ``KvorumError`` if the session is ended before."""
+    """Run ``passing`` and return its result. Raises ``KvorumError`` if the session is ended first."""
     way = asyncio.create_task(passing, name=f"pass VM {session.vmid}")
     over = asyncio.create_task(session.over.wait(), name=f"SPICE session of VM {session.vmid}")
     if way in await until_first(way, over):

@@ -1,9 +1,10 @@
 """Carries out the handshake of a SPICE channel between a client and QEMU.
 
 The protocol is described at spice-space.org ("Spice Protocol", link messages). The client names a channel,
-gets a public key, and sends its password encrypted with it. This daemon checks the password of the session.
-To read it, the daemon replaces the key in QEMU's reply by its own. QEMU needs no password, because only this
-daemon can connect to it, so it gets an empty one. Everything after the handshake is passed on unchanged.
+gets a public key, and sends its password encrypted with it. This daemon checks the session's password. To be
+able to decrypt it, the daemon replaces the public key in QEMU's reply with its own key. QEMU is sent an empty
+password: it needs none, because only this daemon can connect to it. Everything after the handshake is passed
+on unchanged.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ CIPHER_BYTES = KEY_BITS // 8
 AUTH_SELECTION, AUTH_SPICE = 0, 1
 """Bits of the common capabilities: the client names its authentication method, and it uses a password."""
 MINI_HEADER = 3
-"""The bit for short message headers. They are used if both sides have it."""
+"""The capability bit for short message headers, which are used if both sides set the bit."""
 OK, PERMISSION_DENIED = 0, 7
 CHANNELS = {
     1: "main", 2: "display", 3: "inputs", 4: "cursor", 5: "playback", 6: "record", 8: "smartcard",
@@ -137,7 +138,7 @@ def _capabilities(body: bytes, count: int, offset: int) -> int:
 
 @functools.cache
 def _own_key() -> rsa.RSAPrivateKey:
-    """Returns this process's key. It is created only once, in some hundredths of a second."""
+    """Returns this process's RSA key. It is generated once, which takes a few hundredths of a second."""
     return rsa.generate_private_key(65537, KEY_BITS)  # the protocol requires this size
 
 

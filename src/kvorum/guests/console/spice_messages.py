@@ -2,7 +2,7 @@
 
 spice-gtk (seen with 0.42) reads one message whenever its socket has data, and ignores what TLS has already
 buffered. So if one TLS record has two messages, the second waits until more data arrives. SPICE servers write
-each message separately, so whoever passes them on must do this too.
+each message separately, so a proxy must do the same.
 """
 
 from __future__ import annotations

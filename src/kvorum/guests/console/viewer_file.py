@@ -56,7 +56,7 @@ def spice_config(
 
 
 def subject(certificate: str) -> str:
-    """Returns a certificate's subject in its original order, which SPICE clients compare.
+    """Returns a certificate's subject. Its attributes keep their order, because SPICE clients compare it.
 
     Commas and backslashes in values are escaped with a backslash.
     """

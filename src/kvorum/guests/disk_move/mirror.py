@@ -1,9 +1,10 @@
 """Controls QEMU's part of moving a disk while the guest runs: mirrors the disk, then switches to the copy.
 
-The behaviour is described in QEMU's QMP reference (QEMU 7.2 to 10). First the copy follows in the background.
-Once it is in sync, each write of the guest goes to both volumes before it completes (``write-blocking``).
-From then on both are complete, so the configuration can be changed safely, even if a process dies at that
-moment. QEMU before 8.2 can't change a job, so there each write waits for both volumes from the beginning.
+The behaviour is described in QEMU's QMP reference (QEMU 7.2 to 10). First QEMU copies the disk in the
+background. Once the copy is in sync, each write of the guest goes to both volumes before it completes
+(``write-blocking``). From then on both are complete, so the configuration can be changed safely, even if a
+process dies at that moment. QEMU before 8.2 can't change a job's mode, so with those versions each write
+waits for both volumes from the beginning.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ async def jobs(monitor: Monitor) -> dict[str, Mapping[str, Any]]:
 async def bring_into_step(
     monitor: Monitor, key: str, target: Mapping[str, object], log: TaskLog, rate_kib_s: int
 ) -> None:
-    """Copy a disk to a new node until every write goes to both.
+    """Mirror a disk to a new block node, and wait until every write of the guest goes to both nodes.
 
     Raises ``GuestError`` if the copy fails, for example without free space. Then call ``let_go`` to clean up.
     """
@@ -121,7 +122,7 @@ async def close_others(monitor: Monitor, key: str) -> None:
 
 
 def free_name(on: str, candidates: Sequence[str]) -> str:
-    """Returns the name for a disk's next node: the one that is not in use."""
+    """Returns the name for a disk's next block node: the candidate that is not the current node ``on``."""
     return next(name for name in candidates if name != on)
 
 

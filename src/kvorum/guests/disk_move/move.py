@@ -1,9 +1,9 @@
 """Moves a disk to another storage or converts its format, even while the guest runs.
 
 First the move is checked. Then the new volume is recorded and created, and the data is copied: by QEMU if the
-guest is running, else by qemu-img. One write to the store changes the configuration, and decides which of the
-two volumes the guest uses. This also holds for the next daemon if this one is killed. QEMU then switches to
-that volume.
+guest is running, else by qemu-img. One write to the store then changes the configuration, and QEMU switches
+to the new volume. The write alone decides which of the two volumes the guest uses, even if the daemon is
+killed and the next one has to clean up.
 """
 
 from __future__ import annotations
@@ -150,7 +150,8 @@ async def mirror_to(
 ) -> None:
     """Mirror a running guest's disk to another volume until every write goes to both. Raises ``GuestError``.
 
-    ``disk`` is the setting with the new volume, which has only zeroes. ``mirror.complete`` switches to it.
+    ``disk`` is the drive's setting with the new volume, which must contain only zeroes. Call
+    ``mirror.complete`` to switch to that volume.
     """
     monitor = guest.monitor
     # Both volumes must have the size that the guest sees.

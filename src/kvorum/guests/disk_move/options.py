@@ -76,7 +76,7 @@ def check(config: GuestConfig, options: DiskMoveOptions, present_format: str, fo
 def moved(config: GuestConfig, options: DiskMoveOptions, volume: VolumeId, size_bytes: int) -> GuestConfig:
     """Replace the old volume by the new one, also in pending changes.
 
-    Unless it is deleted or belongs to somebody else, the old volume becomes unused.
+    The old volume becomes ``unused``, unless it is to be deleted or does not belong to the guest.
     """
     old = disk_of(config, options.key)
     assert old.volume is not None, "volume_of gives a volume"

@@ -1,7 +1,7 @@
 """Reassigns a disk to another guest of this node, and renames its volume for that guest.
 
-One write to the store changes both configurations. After it, the volume is renamed. This is recorded before
-the write, so if the daemon dies in between, the next one renames the volume.
+One write to the store changes both configurations. Then the volume is renamed. The rename is recorded before
+the write, so if the daemon dies in between, the next daemon renames the volume.
 """
 
 from __future__ import annotations

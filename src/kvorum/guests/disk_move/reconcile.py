@@ -32,7 +32,7 @@ class DiskReconciler:
         self._storages = storages
 
     async def restore(self, vmid: int, noted: Sequence[VolumeId]) -> None:
-        """End every move of a guest's disks. The caller holds the guest.
+        """Complete or cancel every interrupted move of a guest's disks. The caller holds the guest.
 
         Raises ``KvorumError`` if this fails. Then no volume in ``noted`` may be removed yet.
         """

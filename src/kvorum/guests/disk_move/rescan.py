@@ -48,13 +48,13 @@ def rescanned(config: GuestConfig, volumes: Iterable[Volume]) -> tuple[GuestConf
 def names_in(text: str) -> frozenset[str]:
     """Returns all volume ids in the text of configurations, wherever they occur.
 
-    The text is read only once for all volumes, because thousands of guests have megabytes of it.
+    One pass finds all volumes, because the configurations of thousands of guests add up to megabytes.
     """
     return frozenset(match[1] + match[2] for match in _VOLUME.finditer(text))
 
 
 def once(volumes: Iterable[tuple[Volume, Path]], names: Container[str]) -> list[Volume]:
-    """Returns each volume once if two storages share a directory. Prefers volumes in ``names``. Pure."""
+    """Remove the duplicates of storages that share a directory. Prefers the ids in ``names``. Pure."""
     by_path: dict[Path, Volume] = {}
     for volume, path in volumes:
         if path not in by_path or (volume.volid in names and by_path[path].volid not in names):

@@ -1,8 +1,8 @@
 """Hibernates and resumes guests, and cleans up after interrupted attempts.
 
-Both operations end with one write to the store. It decides whether the saved memory or the running QEMU is
-the valid state of the guest (``state``). The guest is paused before the write and until its result is known.
-So it never continues to run while a later start could resume the saved memory.
+Both operations end with one write to the store. That write decides whether the saved memory or the running
+QEMU is the guest's valid state (see ``state``). The guest stays paused from before the write until the result
+is known. So the guest never runs on while a later start could still resume the saved memory.
 """
 
 from __future__ import annotations
@@ -138,7 +138,7 @@ class Hibernator(Settler):
     # Clean-up
 
     async def attached(self, guests: Iterable[RunningGuest]) -> None:
-        """Resume guests that an earlier daemon had paused, unless the store has to decide first."""
+        """Resume guests that an earlier daemon paused, except those whose hibernation may be committed."""
         for guest in guests:
             if guest.record.standing and not state.undecided(guest.config.lock, guest.status):
                 await quiet(let_go_on(self._manager, guest), DaemonLog())
@@ -165,8 +165,8 @@ class Hibernator(Settler):
         """
         try:
             if not decided:
-                # The store acknowledges this after everything sent before. So a write that is not visible now
-                # has failed.
+                # The store acknowledges this empty transaction after all earlier ones. So a write that is
+                # still not visible afterwards has failed.
                 await self._store.transact((), who="root@pam")
             config, guest = self._registry.config(vmid), await alive(self._manager, vmid)
             status = None if guest is None else await guest.refresh()

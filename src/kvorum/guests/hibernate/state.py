@@ -1,8 +1,9 @@
 """Reads and writes the state of a hibernation in a guest's configuration, and decides how to clean up. Pure.
 
-``lock: suspending`` means that the memory is being saved. Nothing is decided yet. ``lock: suspended`` with
-``vmstate``, ``runningmachine`` and ``runningcpu`` decides that the saved memory is valid. From then on, the
-former QEMU must never run the guest again. Removing these settings makes the saved memory invalid.
+``lock: suspending`` means that the memory is being saved, and nothing is committed yet. Writing
+``lock: suspended`` with ``vmstate``, ``runningmachine`` and ``runningcpu`` commits the saved memory as the
+guest's valid state. From then on, the former QEMU must never run the guest again. Removing these settings
+makes the saved memory invalid.
 """
 
 from __future__ import annotations
@@ -28,17 +29,17 @@ class Left(Enum):
     END = auto()
     """The guest is hibernated. End its QEMU."""
     FORGET = auto()
-    """The guest was resumed nevertheless. Its saved memory is out of date, so discard it."""
+    """The guest runs although it is recorded as hibernated. Discard its outdated saved memory."""
     GIVE_UP = auto()
-    """The memory was not saved completely. Resume the guest, or leave it off, as after a power failure."""
+    """The memory was not saved completely. Resume the guest. If QEMU is gone, it stays off."""
     GO_ON = auto()
-    """The guest is paused without a reason. Resume it."""
+    """An interrupted operation has left the guest paused. Resume it."""
 
 
 def left(lock: str | None, status: str | None, standing: bool) -> Left:
-    """Decide how to clean up. ``status`` is that of QEMU, or ``None`` if there is none.
+    """Decide how to clean up. ``status`` is QEMU's run state, or ``None`` if the guest has no QEMU.
 
-    ``standing`` is the field of its record. Call this only when it is known whether the last write has
+    ``standing`` is ``RunRecord.standing``. Call this only when it is known whether the last write has
     succeeded.
     """
     if lock == SUSPENDED:

@@ -58,7 +58,7 @@ class Removal:
             async with self._unfinished.operation(vmid, "destroy", volumes=own_volumes(config), log=log):
                 await self._manager.registry.destroy(vmid, who)
             async with self._unfinished.operation(vmid, "destroy", volumes=others, log=log):
-                pass  # recorded only now, because they must stay if the guest stays
+                pass  # recorded only now: these volumes must stay if the destroy above fails
 
     async def _unreferenced(self, config: GuestConfig, log: TaskLog) -> list[VolumeId]:
         named = names_in(config.document.render())

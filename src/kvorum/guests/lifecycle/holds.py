@@ -1,4 +1,4 @@
-"""Lets one operation at a time hold a guest. Another one waits, and is then refused with an error."""
+"""Lets one operation at a time hold a guest. Others wait up to ``BUSY_WAIT_S``, and then get an error."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class Holds:
         self._locks: dict[int, asyncio.Lock] = {}
         self._holders: dict[int, str] = {}
         self.on_hold: Callable[[int, str], Awaitable[None]] | None = None
-        """Runs before each operation, with the guest's id and the purpose."""
+        """The callback that runs before each operation. It gets the guest's id and the purpose."""
 
     @contextlib.asynccontextmanager
     async def exclusive(self, vmid: int, purpose: str) -> AsyncIterator[None]:

@@ -1,8 +1,9 @@
 """Starts guests when their host boots, and shuts them down with it, for ``pve-guests.service``.
 
-The start waits for quorum, because only then it is known which guests belong to this node. It is a task that
-outlives the daemon: a marker file in /run, which a reboot clears, makes the next daemon continue. The
-shutdown changes no configuration and needs no quorum. It ends a start that is still under way.
+The start waits for quorum, because only then is it known which guests belong to this node. The start is a
+task that survives a restart of the daemon: a marker file in /run, which a reboot clears, makes the next
+daemon continue. The shutdown changes no configuration and needs no quorum. It cancels a start that is still
+under way.
 """
 
 from __future__ import annotations
@@ -23,7 +24,10 @@ from kvorum.tasks import TaskRunner
 log = logging.getLogger(__name__)
 
 QUORUM_DEADLINE_S = 3600.0
-"""After a power failure, a cluster has quorum within minutes. After this time, an administrator decides."""
+"""How long the start waits for quorum. After that, an administrator has to start the guests.
+
+After a power failure, a cluster normally regains quorum within minutes.
+"""
 USER = "root@pam"
 
 
@@ -74,7 +78,7 @@ class HostGuests:
         try:
             await self._quorum(said)
             await self.settle()
-            # Only now it is known which guests are ours. Some may have been moved while this node was off.
+            # Only now is it known which guests are ours. Some may have been moved while this node was off.
             registry = self._manager.registry
             vmids = [vmid for vmid in registry.vmids() if starts_at_boot(self._manager, vmid)]
             if by_ha := await self._ha().starting_at_boot(vmids):

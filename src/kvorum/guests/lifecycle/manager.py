@@ -6,8 +6,8 @@ Only one operation at a time may hold a guest. Another one waits for up to ten s
 with an error that names the first. QEMU continues to run if the daemon dies. The next daemon attaches to
 every guest by its record.
 
-A guest is running as long as its QEMU process exists. Showing and ending it needs neither its configuration
-nor an answer from QEMU.
+A guest is running as long as its QEMU process exists. The manager can show and stop such a guest even if its
+configuration is missing or QEMU does not answer.
 """
 
 from __future__ import annotations
@@ -74,9 +74,9 @@ class GuestManager:
         self._follow = callback
 
     def on_hold(self, callback: Callable[[int, str], Awaitable[None]]) -> None:
-        """Set the callback that runs before each operation that holds a guest, with its id and the purpose.
+        """Set the callback that runs before each operation on a guest. It gets the id and the purpose.
 
-        Readers of the guest's disks use it to make way for the operation.
+        Readers of the guest's disks (``PointsInTime``) use this callback to release the disks first.
         """
         self._holds.on_hold = callback
 
@@ -126,7 +126,7 @@ class GuestManager:
             say(f"VM {vmid}: the guest's file systems could not be trimmed: {error}")
 
     def record(self, vmid: int) -> GuestRecord:
-        """Returns a guest's record for all nodes. Raises ``GuestError`` if this node has no such guest."""
+        """Returns a guest's status record. Raises ``GuestError`` if this node has no such guest."""
         return self._records.of(vmid)
 
     def records(self) -> list[GuestRecord]:
@@ -151,7 +151,7 @@ class GuestManager:
             raise GuestLocked(locked(config.vmid, config.lock))
 
     def check_lock(self, vmid: int, skip: bool = False) -> None:
-        """Like ``check_unlocked``, also if the configuration can't be read or is not on this node."""
+        """Like ``check_unlocked``, but by id. Works on a broken configuration; a missing one has no lock."""
         if not skip and (lock := self.registry.lock(vmid)):
             raise GuestLocked(locked(vmid, lock))
 
@@ -198,7 +198,7 @@ class GuestManager:
     ) -> None:
         """Start a guest. Raises ``GuestError`` if it is already running or can't be started.
 
-        With ``paused``, it is paused before its first instruction until ``resume``.
+        With ``paused``, the guest executes no instruction until ``resume`` is called.
         """
         async with self.exclusive(vmid, "start"):
             self.check_quorum()
@@ -244,8 +244,8 @@ class GuestManager:
     ) -> None:  # fmt: skip
         """End the guest's QEMU at once. Does nothing if it is not running.
 
-        With ``without_quorum``, ignores missing quorum and the guest's lock, which nobody could remove then.
-        Raises ``GuestError`` if the guest runs on another node.
+        With ``without_quorum``, ignores missing quorum and the guest's lock, because nobody can remove a lock
+        without quorum. Raises ``GuestError`` if the guest runs on another node.
         """
         async with self.exclusive(vmid, "stop"):
             if not without_quorum:
@@ -264,9 +264,9 @@ class GuestManager:
     ) -> None:  # fmt: skip
         """Ask the guest to shut down, and wait for it. With ``force``, end it after the timeout.
 
-        ``host_goes`` is for a shutdown of the host, which ends the guest in any case. This and
-        ``without_quorum`` ignore missing quorum and the guest's lock. Raises ``GuestError`` if the guest is
-        still running in the end.
+        ``host_goes`` is for a shutdown of the host, which ends the guest in any case. Both ``host_goes`` and
+        ``without_quorum`` skip the checks for quorum and for the guest's lock. Raises ``GuestError`` if the
+        guest is still running in the end.
         """
         async with self.exclusive(vmid, "shutdown"):
             if not (host_goes or without_quorum):
@@ -311,7 +311,7 @@ class GuestManager:
             self.check_lock(vmid, skiplock)
             guest = self.need_running(vmid)
             if await guest.refresh() == "suspended":
-                await guest.monitor.execute("system_wakeup")  # the guest itself or its agent had it sleep
+                await guest.monitor.execute("system_wakeup")  # the guest has suspended to RAM
             else:
                 await guest.resume()
             self.tell()
@@ -347,7 +347,7 @@ class GuestManager:
     async def end_unless_begun(self, guest: RunningGuest) -> bool:
         """End a QEMU whose guest never ran, because the daemon died during the start. Returns whether it did.
 
-        ``guest`` must have answered.
+        QEMU must already have answered, so that ``guest.status`` is valid.
         """
         frozen = guest.config.flag("freeze")
         if guest.record.incoming or not (

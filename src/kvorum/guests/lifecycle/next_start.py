@@ -20,8 +20,8 @@ Say = Callable[[str], None]
 async def applied(registry: Registry, storages: Storages, config: GuestConfig, say: Say) -> GuestConfig:
     """Apply the pending changes. Volumes that are to be destroyed become unused first.
 
-    Reports the faults of the configuration. Raises ``GuestConfigError`` and writes nothing if the guest must
-    not start with them.
+    Reports each fault in the configuration through ``say``. If a fault prevents the start, raises
+    ``GuestConfigError`` and writes nothing.
     """
     pending = config.pending
     after = config.applied() if pending else config

@@ -52,8 +52,9 @@ async def shut_down_in_order(
 ) -> None:
     """Shut down guests in reverse start order, each with a time limit of ``down`` or else ``timeout_s``.
 
-    ``force`` ends them after the time limit. ``host_goes`` is for a shutdown of the host. It ignores locks
-    and missing quorum, and waits for an operation that holds a guest within the same time limit.
+    ``force`` stops a guest that is still running after its time limit. ``host_goes`` is for a shutdown of the
+    host: locks and missing quorum are ignored, and if another operation holds a guest, the shutdown is
+    retried until the same time limit.
     """
 
     async def one(vmid: int, log: TaskLog) -> None:
@@ -68,7 +69,7 @@ async def shut_down_in_order(
             except GuestLocked as error:
                 if not host_goes or time.monotonic() > deadline:
                     raise
-                log.line(f"{error}")  # it took 10 s to get this error
+                log.line(f"{error}")  # no sleep: the attempt has already waited 10 s
                 if manager.running(vmid) is None:
                     return
 
@@ -105,7 +106,10 @@ async def walk(vmids: Sequence[int], workers: int, one: One, log: TaskLog) -> No
 
 
 def starts_at_boot(manager: GuestManager, vmid: int) -> bool:
-    """Returns whether a guest has ``onboot``, or a configuration that can't be read: its start tells why."""
+    """Returns whether a guest has ``onboot`` and is not a template.
+
+    Also true if the configuration can't be read, so that the attempt to start the guest reports the error.
+    """
     try:
         config = manager.registry.config(vmid)
     except KvorumError:

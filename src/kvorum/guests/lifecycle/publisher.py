@@ -20,7 +20,7 @@ log = logging.getLogger(__name__)
 
 
 class Publisher:
-    """Publishes at each interval, and whenever a guest has started or ended.
+    """Publishes the records every ``INTERVAL_S``, and whenever a guest has started or ended.
 
     ``tell_crash`` gets the messages about QEMUs without a configuration on this node.
     """

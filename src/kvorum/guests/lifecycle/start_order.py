@@ -1,8 +1,8 @@
 """Computes the order in which a node starts and shuts down its guests, from their ``startup``. Pure.
 
 Guests with the same order form a group. Groups with lower numbers start first, and guests without a number
-last. A group starts after the one before, plus the longest ``up`` delay in it. The shutdown is in reverse
-order.
+last. After a group has started, the next one waits for the longest ``up`` delay of the started group. The
+shutdown is in reverse order.
 """
 
 from __future__ import annotations

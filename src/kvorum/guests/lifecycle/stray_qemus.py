@@ -1,7 +1,7 @@
 """Prevents a guest from running twice, by checking which QEMUs the other nodes report.
 
-Each node publishes the guests whose configurations it has (``statistics.KEY``). It also publishes guests that
-run there although their configuration is gone or was moved by hand (``KEY``).
+Each node publishes the guests whose configurations it has (``statistics.KEY``). It also publishes the guests
+that it runs although their configuration is gone or was moved by hand (``KEY``).
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from kvorum.guests.status.statistics import GuestRecord, read_records
 from kvorum.store import Store
 
 KEY = "guests-without-configuration"
-"""A MessagePack list of ``GuestRecord``, as with ``statistics.KEY``. Its fields only increase."""
+"""The key of a MessagePack list of ``GuestRecord``, like ``statistics.KEY``. Fields may only be added."""
 STRAY_AFTER_S = 3.0
 NEWS_S = 5.0
 """The time within which other nodes learn that a guest has ended."""
@@ -61,7 +61,7 @@ class StrayQemus:
         return ""
 
     async def check_none(self, vmid: int, besides: str = "") -> None:
-        """Raise ``GuestError`` if another node runs the guest. Waits a moment for the news of its end."""
+        """Raise ``GuestError`` if another node runs the guest. Waits up to ``NEWS_S`` for it to stop."""
         for _ in range(round(NEWS_S / _LOOK_S)):
             if not self.node_of(vmid, besides):
                 return

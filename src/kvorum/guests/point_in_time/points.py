@@ -42,7 +42,7 @@ WATCH_S = 1.0
 END_TRIES = 3
 LEAST_FREE = 0.05
 LEAST_FREE_BYTES = 1 << 30
-"""Scratch files must leave this part of their file system free, or this many bytes if that is less."""
+"""The free space that scratch files must leave: ``LEAST_FREE`` of the file system, but at most this much."""
 _BESIDE = frozenset({"stop", "shutdown", "reset", "suspend", "resume", "unlock", "notes on a snapshot"})
 """Operations that do not need the guest's disks, by the purpose that they give to ``exclusive``."""
 
@@ -65,13 +65,13 @@ class PointDisk:
 
     @property
     def bitmap(self) -> str:
-        """The NBD context that tells what has changed since the base; empty if that is not known."""
+        """The NBD metadata context of the dirty bitmap since the base; empty if there is no such bitmap."""
         return f"qemu:dirty-bitmap:{self.record}" if self.record else ""
 
     def open(self, *, recorded: bool = True) -> NbdClient:
         """Connect to the disk. Several readers may do so at once. Blocks. Raises ``NbdError``.
 
-        Without ``recorded``, ``extents`` always tells where there is data.
+        With ``recorded=False``, ``extents`` reports allocated data even if the disk has a dirty bitmap.
         """
         context = self.bitmap if self.record and recorded else ALLOCATION
         return NbdClient(self.socket, self.key, context, by_blocks=self.by_blocks)
@@ -137,7 +137,7 @@ class PointsInTime:
         return self._uses[vmid]
 
     async def recorded(self, vmid: int, record: str, keys: Collection[str]) -> int | None:
-        """Returns how many bytes of these disks were written according to a bitmap.
+        """Returns how many bytes of these disks the dirty bitmap ``record`` marks as written.
 
         The bitmap's name is ``TRACKER.POINT``. Returns ``None`` if a disk has no such bitmap. Raises
         ``GuestError``.
@@ -163,7 +163,8 @@ class PointsInTime:
 
         ``wanted`` selects disks; CD drives and cloud-init drives are always left out. The package's docstring
         explains ``tracker`` and ``base``. Raises ``GuestLocked`` while another reader uses the disks or a
-        backup has reserved them, ``GuestError``, and what the block raises.
+        backup has reserved them. Raises ``GuestError`` if the point can't be created or is lost. Other
+        exceptions from the block pass through.
         """
         opened = await self._begin(vmid, purpose, task_log, wanted, tracker, base)
         point = opened.point
@@ -284,7 +285,7 @@ class PointsInTime:
                 del self._open[opened.point.vmid]
 
     async def _end(self, guest: RunningGuest) -> None:
-        """Remove a point's parts from QEMU. After a failure, the next operation with the disks retries."""
+        """Remove a point's block nodes from QEMU. If this fails, the next operation on the disks retries."""
         self._left.add(guest.vmid)
         for left in reversed(range(END_TRIES)):
             try:
@@ -299,7 +300,7 @@ class PointsInTime:
         self._left.discard(guest.vmid)
 
     async def _give_way(self, vmid: int, purpose: str) -> None:
-        """Wait for the reader of a guest's disks, then end the point: an operation needs the disks."""
+        """Free a guest's disks for an operation: wait briefly for their reader, then end the point."""
         if purpose in _BESIDE or (purpose.startswith(_BEGIN) and vmid in self._open):
             return
         self._uses[vmid] += not purpose.startswith(_BEGIN)

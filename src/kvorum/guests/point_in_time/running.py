@@ -2,10 +2,11 @@
 
 Each disk gets a ``copy-before-write`` filter below its device. Before a block is overwritten for the first
 time, the filter copies it into a scratch file. A ``snapshot-access`` node reads the block from there, or from
-the disk. With ``break-snapshot``, a full or slow scratch file ends the view and not the guest's write.
+the disk. With ``break-snapshot``, a full or slow scratch file invalidates the view instead of failing the
+guest's write.
 
-The scratch file has no name, so it vanishes when QEMU closes it. The names of all other parts begin with
-``point-``. By this prefix a later daemon finds what it has to remove.
+The scratch file has no name, so it vanishes when QEMU closes it. The names of a point's block nodes and
+exports all begin with ``point-``, so that a later daemon can find and remove them.
 """
 
 from __future__ import annotations
@@ -74,7 +75,7 @@ async def begin(
         commands.append(("transaction", {"actions": actions}))
     if still.runs and tpm is None:
         commands.append(("cont", None))
-    await _execute(monitor, commands)  # the guest is not paused while we wait for answers
+    await _execute(monitor, commands)  # one batch, so that no round trip lengthens the pause
     if tpm is not None:
         files.append(await asyncio.to_thread(_copy, tpm, scratch))
         await _open(monitor, "tpmstate0", files[-1].fileno(), VIEW)
@@ -98,7 +99,7 @@ async def export(guest: RunningGuest, server: int, keys: Sequence[str], records:
             node = {"driver": "snapshot-access", "node-name": view, "file": FILTER + key, "discard": "unmap"}
             commands.append(("blockdev-add", node))
         arguments: dict[str, object] = {"type": "nbd", "id": view, "node-name": view, "name": key}
-        # The view can't be written. But only a writable export has the command for ``NbdClient.forget``.
+        # The view can't be written. But only a writable export offers trim, which ``NbdClient.forget`` sends.
         arguments["writable"] = key != "tpmstate0"
         if key in records:
             arguments["bitmaps"] = [{"node": _disk_node(present, key), "name": records[key]}]
@@ -107,17 +108,17 @@ async def export(guest: RunningGuest, server: int, keys: Sequence[str], records:
 
 
 def mixes_blocks(guest: RunningGuest) -> bool:
-    """Returns whether a guest's QEMU may answer a request for several blocks with their present content.
+    """Returns whether a multi-block read from a guest's QEMU may wrongly return current instead of old data.
 
-    QEMU 7.2 does so if the first block was overwritten and a later one was not. The package needs QEMU 9, but
-    ``kvorum serve`` also runs on Debian 12.
+    QEMU 7.2 does so if the first block was overwritten and a later one was not. The Debian package requires
+    QEMU 9, but ``kvorum serve`` also runs on Debian 12.
     """
     major = guest.record.version.partition(".")[0]
     return not major.isdigit() or int(major) < 9
 
 
 async def end(monitor: Monitor) -> None:
-    """Remove everything that ``begin`` and ``export`` have added, also those of an earlier daemon.
+    """Remove everything that ``begin`` and ``export`` have added, even if an earlier daemon called them.
 
     Can be called again. Raises ``QmpError``.
     """
@@ -135,12 +136,15 @@ async def end(monitor: Monitor) -> None:
 
 
 async def records(monitor: Monitor, keys: Sequence[str]) -> dict[str, dict[str, int]]:
-    """Returns each disk's usable bitmaps: their names, and how many bytes were written according to them."""
+    """Returns the usable dirty bitmaps of each disk, as a mapping from name to dirty bytes."""
     return _records(await block_nodes.present(monitor), keys)
 
 
 async def forget(monitor: Monitor, keys: Sequence[str], tracker: str, but: str = "") -> frozenset[str]:
-    """Remove all bitmaps of a tracker except ``but``. Returns the disks that have it. Raises ``QmpError``."""
+    """Remove all bitmaps of a tracker except ``but``. Returns the disks that have the bitmap ``but``.
+
+    Raises ``QmpError``.
+    """
     present = await block_nodes.present(monitor)
     found = _records(present, keys)
     old = [

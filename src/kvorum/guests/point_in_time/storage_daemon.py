@@ -21,8 +21,8 @@ _UNTIL_WE_END = ("setpriv", "--pdeathsig", "TERM")
 END_S = 30.0
 _ENVIRONMENT = {
     "LC_ALL": "C",
-    # glibc keeps the memory of a request for the next one. Otherwise the kernel fills new memory with zeroes
-    # each time. mallopt(3) explains these variables.
+    # These variables make glibc reuse a request's memory for the next one (mallopt(3)). Otherwise the kernel
+    # would zero new pages for each request.
     "MALLOC_MMAP_THRESHOLD_": str(32 << 20),
     "MALLOC_TRIM_THRESHOLD_": str(64 << 20),
 }

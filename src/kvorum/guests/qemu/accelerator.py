@@ -2,8 +2,8 @@
 
 The presence of /dev/kvm is not enough: on some (nested) machines it opens, but guests never get past 16-bit
 code. The tiny guest is a firmware of 64 KiB. It goes from the reset vector through protected mode into 64-bit
-mode. There a 64-bit shift computes the value that it writes to QEMU's isa-debug-exit port. The result is kept
-until the next boot, or until QEMU changes.
+mode. In that mode it computes a value with a 64-bit shift, and writes the value to QEMU's isa-debug-exit
+port. The result is kept until the next boot, or until QEMU changes.
 """
 
 from __future__ import annotations
@@ -130,7 +130,7 @@ def this_boot() -> str:
 
 
 def _boot_and_binary(binary: str) -> tuple[str, str]:
-    """Returns the ids of this boot and of the QEMU binary. A probe's result is valid for them."""
+    """Returns the ids of this boot and of the QEMU binary. A cached result is valid while both match."""
     boot = this_boot()
     found = shutil.which(binary)  # skips directories that this user can't read
     if found is None:

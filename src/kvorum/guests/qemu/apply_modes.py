@@ -89,5 +89,5 @@ def _usb_way(now: GuestConfig, old: Usb | None, new: Usb | None) -> ApplyMode:
 
 
 def fixed(nic: Nic) -> tuple[object, ...]:
-    """Returns the properties of a card that can't be changed by setting the link's state."""
+    """Returns the properties of a card that can only be changed by unplugging it and plugging a new one."""
     return nic.model, nic.mac, nic.bridge, {k: v for k, v in nic.options.items() if k not in _FREE_NIC}

@@ -1,4 +1,4 @@
-"""Finds the block node that a disk's device uses. It changes if the disk is moved while the guest runs.
+"""Finds the block node that a disk's device uses. Moving the disk of a running guest changes the node.
 
 QEMU can't rename a node. So a disk's node has one of two names; after a start, it has the first.
 ``query-block`` tells which one is in use. It identifies a device by its id or, for virtio, by the path of its
@@ -32,7 +32,7 @@ async def current(monitor: Monitor, key: str) -> str:
 
 
 async def inserted(monitor: Monitor, keys: Collection[str]) -> dict[str, Mapping[str, Any]]:
-    """Returns what ``query-block`` tells of several disks. Raises like ``current``."""
+    """Returns the ``inserted`` entry of ``query-block`` for each disk. Raises like ``current``."""
     devices = await monitor.execute("query-block")
     return {key: _inserted_in(devices, key) for key in keys}
 

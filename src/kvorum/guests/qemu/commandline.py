@@ -2,8 +2,8 @@
 
 The daemon opens sockets and taps and passes their descriptors, so QEMU needs no permission to create them.
 Every device has a fixed name and PCI address, because a migration's target must build exactly the same
-machine. The addresses are those of Proxmox VE, so a network card keeps its name in guests that come from
-there.
+machine. The addresses are those of Proxmox VE, so a network card keeps its name in guests that are moved from
+Proxmox VE.
 """
 
 from __future__ import annotations
@@ -94,7 +94,9 @@ _MACHINE_VERSION = re.compile(r"pc-(?:i440fx|q35)-[\w.+]+")
 
 
 def machine_type(config: GuestConfig, facts: NodeFacts, running: str = "") -> str:
-    """Returns the versioned machine type: that of the running guest, else the newest of its family.
+    """Returns the versioned machine type: ``running`` if given, else the configured type.
+
+    ``pc`` and ``q35`` stand for the newest version of their family.
 
     Raises ``GuestConfigError`` if QEMU does not support the type.
     """

@@ -1,8 +1,8 @@
-"""Opens drives' files for QEMU that don't belong to the guest: CDs, other guests' volumes, and host paths.
+"""Passes QEMU the drive files that its guest does not own: CDs, other guests' volumes, and host paths.
 
 QEMU runs with the guest's own uid, which may not have access to these files. Their owner and mode must not
 change. So the daemon opens them, and QEMU gets each file as an fd set with a fixed number (``-add-fd``). If
-the drive is read-only, the file is opened only for reading. The guest's own volumes are given to its uid
+the drive is read-only, the file is opened only for reading. The guest's own volumes are chowned to its uid
 instead (``HostResources.own_volume``).
 """
 
@@ -72,7 +72,7 @@ async def add_node(monitor: Monitor, vmid: int, key: str, disk: Disk, drive: Dri
     if drive.handed:
         descriptor = await asyncio.to_thread(open_one, vmid, key, disk, drive)
         try:
-            await take_back(monitor, key)  # otherwise QEMU would use one that a killed daemon has left
+            await take_back(monitor, key)  # a killed daemon may have left a descriptor in this fd set
             await monitor.give(descriptor, "add-fd", {"fdset-id": fd_set(key), "opaque": key})
         finally:
             os.close(descriptor)
@@ -85,22 +85,22 @@ async def add_node(monitor: Monitor, vmid: int, key: str, disk: Disk, drive: Dri
 
 
 async def take_back(monitor: Monitor, key: str) -> None:
-    """Have QEMU close the descriptor of a drive that it no longer has. It need not have one."""
+    """Have QEMU close the descriptor of a removed drive. Does nothing if QEMU has no such descriptor."""
     with contextlib.suppress(QmpError):
         await monitor.execute("remove-fd", {"fdset-id": fd_set(key)})
 
 
 def with_obstacle(said: str, who: Identity | None) -> str:
-    """Add to QEMU's message why it may not open a file, and what to do."""
+    """If QEMU's message says "Permission denied", append the cause and the remedy (see ``obstacle``)."""
     match = _DENIED.search(said)
     why = obstacle(Path(match[1]), who.uid) if match and who else ""
     return f"{said}; {why}" if why else said
 
 
 def obstacle(path: Path, uid: int) -> str:
-    """Returns which directory or file on a path a user may not access by its mode, and what to do.
+    """Returns a message that names the first part of ``path`` whose mode denies ``uid`` access, and the fix.
 
-    Returns an empty text if the modes allow the access. Ignores groups and access control lists.
+    The message is empty if the modes allow the access. Ignores groups and access control lists.
     """
     for each in (*reversed(path.parents), path):
         try:

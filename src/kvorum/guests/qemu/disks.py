@@ -41,11 +41,11 @@ class Drive:
     direct_io: bool = True
     """Whether the file supports O_DIRECT."""
     backing: Drive | None = None
-    """The base of a linked clone. It is given here, so that QEMU opens no path from inside an image."""
+    """The base of a linked clone. It is explicit, so that QEMU never opens a path from an image's header."""
     handed: bool = False
     """Whether the daemon opens the file and passes the descriptor to QEMU (``descriptors.py``)."""
     size_bytes: int = 0
-    """The size that the guest sees if a raw volume is larger; 0 for the whole volume."""
+    """The disk's size for the guest, if the raw volume is larger than that; 0 to use the whole volume."""
 
 
 def arguments(config: GuestConfig, drives: Mapping[str, Drive]) -> list[str]:

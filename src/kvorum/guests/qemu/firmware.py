@@ -19,7 +19,11 @@ OVMF = Path("/usr/share/OVMF")
 WITHOUT_VARIABLES = "/usr/share/ovmf/OVMF.fd"
 """One file with code and variables, for a guest without ``efidisk0``."""
 VARIABLES_BYTES = 540_672
-"""The size of the variables. QEMU maps the whole node below the code, so a larger one would be misplaced."""
+"""The size of the UEFI variable store.
+
+QEMU maps the whole block node directly below the firmware's code, so a larger node would start at the wrong
+address.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +49,7 @@ class Uefi:
 
     @classmethod
     def present(cls, config: GuestConfig, disk: Disk) -> Uefi:
-        """Like ``of``, for a guest that already has the disk. The error tells how to replace it."""
+        """Like ``of``, for an existing ``efidisk0``. The error for ``efitype=2m`` says how to replace it."""
         if disk.options.get("efitype", "2m") == "4m" or disk.volume is None:
             return cls.of(disk)
         keys = ",pre-enrolled-keys=1" if disk.flag("pre-enrolled-keys") else ""
@@ -68,7 +72,7 @@ class Uefi:
 
 
 def check_installed(config: GuestConfig) -> None:
-    """Raise ``GuestConfigError`` if the guest needs Debian's package ovmf, but lacks it. Blocks."""
+    """Raise ``GuestConfigError`` if the guest uses UEFI and the package ovmf is not installed. Blocks."""
     if not config.efi:
         return
     efidisk = config.disks.get("efidisk0")

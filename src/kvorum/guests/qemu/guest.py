@@ -72,7 +72,7 @@ class RunningGuest:
         log.warning("VM %d: QEMU (pid %d) answers again: %s", self.vmid, self.process.pid, self.status)
 
     async def until_it_answers(self) -> bool:
-        """Wait until QEMU answers. Returns false if it ended before."""
+        """Wait until QEMU answers. Returns false if the process ends first."""
         waiting = [asyncio.create_task(event.wait()) for event in (self.answers, self.process.ended)]
         try:
             await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
@@ -121,7 +121,7 @@ class RunningGuest:
         await self.monitor.execute("block_set_io_throttle", {"id": device, **limits(disk)})
 
     async def stop(self, reason: str, deadline_s: float = 10.0) -> None:
-        """End QEMU by its own command, else by SIGTERM, else by SIGKILL. Each step has a deadline.
+        """End QEMU with ``quit``, then SIGTERM, then SIGKILL, as needed. Each step has a deadline.
 
         Raises ``GuestError`` if even SIGKILL does not end it.
         """

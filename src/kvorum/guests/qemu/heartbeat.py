@@ -20,14 +20,14 @@ if TYPE_CHECKING:
 
 ASK_EVERY_S = 15.0
 SILENT_AFTER_S = 10.0
-"""A command such as a snapshot blocks QEMU's main loop for some seconds."""
+"""How long QEMU may take to answer before it counts as silent. A snapshot can block it for some seconds."""
 LOST_PAUSE_S = 5.0
 """The pause after a lost connection or a failed attempt. QEMU closes its sockets before it ends."""
 _PATIENCE_S = 1e8
 
 
 class NoMonitor(Monitor):
-    """Replaces the connection to a QEMU that does not answer. Every command fails at once."""
+    """A stand-in for the connection to a QEMU that does not answer. Every command fails at once."""
 
     def __init__(self, name: str) -> None:
         super().__init__(name)

@@ -33,11 +33,11 @@ UID_BASE = 0x7000_0000
 """The first uid of guests. It is in an unassigned range, see systemd.io/UIDS-GIDS."""
 UID_COUNT = 0x7FFE_0000 - UID_BASE
 PROGRAM = "qemu-system"
-"""The beginning of the name of QEMU's program."""
+"""The prefix of the process name of every QEMU binary."""
 LIMITS = ("cpulimit", "cpuunits")
 """Settings that the guest's systemd scope enforces."""
 DEFAULT_WEIGHT = 100
-"""The default of systemd."""
+"""The default ``CPUWeight`` of systemd."""
 BEHIND_WEIGHT = 10
 """The weight of processes that must not slow down guests."""
 
@@ -94,9 +94,9 @@ class HostResources(ABC):
         return
 
     async def put_behind_guests(self, pid: int, name: str) -> None:
-        """Give a process of this node less processor time than a guest if both want it.
+        """Lower a process's CPU and I/O weight, so that guests take precedence when the node is busy.
 
-        ``name`` says what it does. Raises ``KvorumError``.
+        ``name`` describes the process, and becomes part of its scope's name. Raises ``KvorumError``.
         """
         return
 
@@ -113,7 +113,7 @@ class HostResources(ABC):
         return f"{' and '.join(wanted)} need a node with systemd" if wanted else ""
 
     def own_volume(self, vmid: int, volume: VolumeId, path: Path) -> None:
-        """Give a volume's file to the guest's QEMU. Raises ``GuestError`` if it is not the guest's own.
+        """Make the guest's QEMU the owner of a volume's file. Raises ``GuestError`` for a foreign volume.
 
         The name of the volume decides, whatever the guest's configuration says.
         """
@@ -205,7 +205,7 @@ class SystemHostResources(HostResources):
     async def put_behind_guests(self, pid: int, name: str) -> None:
         from dbus_fast import Variant
 
-        # Priorities (nice) count only within a scope. Among scopes, their weights count.
+        # Nice values only matter within a scope. Between scopes, the scopes' weights decide.
         properties = {
             "Slice": Variant("s", "qemu.slice"),
             "CollectMode": Variant("s", "inactive-or-failed"),

@@ -99,7 +99,7 @@ class Hotplug:
             await self._disk(now, then, key)
 
     async def lost(self, config: GuestConfig) -> set[str]:
-        """Returns the settings whose devices QEMU lacks, at least in part: the guest has released them."""
+        """Returns the settings whose devices are fully or partly missing, because the guest released them."""
         present = await self._devices()
         keys = {*config.nics, *config.bus_disks, *config.host_usbs}
         found = {key for key in keys if key not in present}
@@ -124,10 +124,10 @@ class Hotplug:
         self._note(key, False)
 
     async def catch_up(self, now: GuestConfig, then: GuestConfig, key: str) -> None:
-        """Complete a change after the guest has released the device late, until QEMU matches ``then``.
+        """Make QEMU match ``then`` after the guest has released a device later than the deadline.
 
-        Raises ``KvorumError``; then QEMU matches ``now`` again, as far as the devices can be plugged. If the
-        daemon dies meanwhile, the next one completes the change.
+        If this fails, plugs the devices of ``now`` again as far as possible, and raises ``KvorumError``. If
+        the daemon dies meanwhile, the next one completes the change.
         """
         self._catching_up = key
         try:
@@ -173,8 +173,8 @@ class Hotplug:
     async def _bringing(self, controllers: Iterable[str]) -> AsyncIterator[None]:
         """Plug the missing controllers before the block. If the block fails, remove them again.
 
-        If the guest keeps such a controller, raises ``GuestError`` that names it too. The next device uses
-        it.
+        If the guest does not release such a controller, raises a ``GuestError`` that also names the
+        controller. The controller then stays, and the next plugged device uses it.
         """
         brought: list[str] = []
         try:
@@ -219,7 +219,8 @@ class Hotplug:
             await self._guest.limit(key, new)
             return
         if old:
-            # If this was the controller's last disk, it is removed too. If the guest refuses, both stay.
+            # If this is the controller's last disk, the controller is removed too. If the guest refuses, both
+            # stay.
             with self._leaving(key):
                 for device in sorted(_ids(now) - _ids(then)) or (key,):
                     await unplug(self._monitor, device)
@@ -267,7 +268,7 @@ class Hotplug:
             await self._insert(key, new)
 
     async def _insert(self, key: str, disk: Disk) -> None:
-        """Insert a medium into an empty drive, if there is one, and close the tray."""
+        """Insert the medium of ``disk``, if it names one, into an empty drive, and close the tray."""
         drive = await self._starter.drive(self._guest.vmid, key, disk)
         try:
             await self._forget(key)

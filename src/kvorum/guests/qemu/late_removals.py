@@ -23,7 +23,7 @@ RETRY_S = 30.0
 
 
 class LateRemovals:
-    """Follows all guests that ``GuestManager`` adopts."""
+    """Watches every guest that ``GuestManager`` adopts for devices that the guest releases late."""
 
     def __init__(self, manager: GuestManager, changes: Changes) -> None:
         self._manager = manager
@@ -32,7 +32,7 @@ class LateRemovals:
         manager.on_adopt(self.follow)
 
     def follow(self, guest: RunningGuest) -> None:
-        """React to devices that the guest releases from now on, or has released without a daemon."""
+        """React to devices that the guest releases from now on, or released while no daemon was running."""
         task = asyncio.create_task(self._follow(guest), name=f"late removals of VM {guest.vmid}")
         self._following.add(task)
         task.add_done_callback(self._following.discard)

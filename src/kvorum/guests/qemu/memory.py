@@ -1,9 +1,9 @@
 """Builds QEMU's arguments for a guest's memory and NUMA nodes.
 
-With ``hotplug: memory``, 1024 MiB are on the board and the rest is in DIMMs of fixed sizes. The DIMMs depend
-only on the amount of memory and not on the order of changes, because a migration's target knows only the
-amount. There are up to 32 DIMMs of each size. The first size is 512 MiB, and each further size is twice the
-one before.
+With ``hotplug: memory``, 1024 MiB are static base memory and the rest is in DIMMs of fixed sizes. The DIMMs
+depend only on the amount of memory and not on the order of changes, because a migration's target knows only
+the amount. There are up to 32 DIMMs of each size. The first size is 512 MiB, and each further size is twice
+the one before.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from kvorum.guests.errors import GuestConfigError
 STATIC_MIB = 1024
 _FIRST_MIB, _EACH, _SIZES = 512, 32, 5
 SLOTS = _EACH * _SIZES
-"""The number of DIMMs. With alignment, all of them stay below the 1 TiB that 40 address bits allow."""
+"""The number of DIMM slots. With alignment, all of them stay below the 1 TiB that 40 address bits allow."""
 _MOST_MIB = STATIC_MIB + sum(_EACH * (_FIRST_MIB << size) for size in range(_SIZES))
 
 

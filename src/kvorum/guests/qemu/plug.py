@@ -15,7 +15,7 @@ from kvorum.guests.qemu.memory import Dimm, dimms
 from kvorum.guests.qemu.qmp import Monitor
 
 UNPLUG_DEADLINE_S = 5.0
-"""How long to wait for a guest to release a device. Without a driver for the device, it never does."""
+"""How long to wait for a guest to release a device. A guest without the device's driver never does."""
 
 _REFUSED = ("DEVICE_UNPLUG_GUEST_ERROR", "MEM_UNPLUG_ERROR")
 _ASKED_BEFORE = "in the process of unplug"

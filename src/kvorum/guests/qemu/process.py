@@ -59,7 +59,7 @@ class Process:
 
     @classmethod
     def attach(cls, pid: int, started: int, log: Path) -> Process | None:
-        """Attach to an existing process. Returns ``None`` if it has ended, even if its pid is used again."""
+        """Attach to an existing process. Returns ``None`` if it has ended, even if its pid was reused."""
         try:
             pidfd = os.pidfd_open(pid)
         except OSError:
@@ -92,7 +92,7 @@ class Process:
         return await self.wait(deadline_s)
 
     def why_it_stays(self) -> str:
-        """Returns why a killed process has not ended, as far as the kernel tells."""
+        """Returns why a killed process has not ended, judging by its state in /proc."""
         if state(self.pid) != "D":
             return "the kernel has not ended the process yet"
         return "the process is waiting for a device in the kernel (uninterruptible sleep); check its storage"
@@ -174,8 +174,8 @@ def left_over(proc: Path = Path("/proc"), own: int = 0) -> list[int]:
     """Returns the processes in our own systemd service that a killed daemon has left there.
 
     A guest's QEMU is moved from the service to its own scope before the guest runs. So none of these is a
-    running guest. Returns nothing if we are not in a service. ``own`` is our pid, or 0 to find it out. We
-    must not have any children yet.
+    running guest. Returns nothing if we are not in a service. ``own`` is our pid; 0 means ``os.getpid()``.
+    Call this before we start any child process.
     """
     own = own or os.getpid()
     ours = (proc / str(own) / "cgroup").read_text()
@@ -211,9 +211,9 @@ def last_output(log: Path) -> str:
 
 
 def _as_user(identity: Identity | None) -> list[str]:
-    """Returns the command that runs a program as another user.
+    """Returns the ``setpriv`` prefix that runs a program as another user.
 
-    ``Popen`` can do this too, but then it copies the daemon by fork, which stops all its threads meanwhile.
+    ``Popen`` can do this too, but it would have to fork the daemon, which stalls all the daemon's threads.
     """
     if identity is None:
         return []

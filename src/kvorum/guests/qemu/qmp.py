@@ -1,8 +1,8 @@
 """Connects to a guest's QEMU by QMP. It uses the QEMU project's package ``qemu.qmp``.
 
 A command returns QEMU's answer, or raises ``QmpRefused``, ``QmpLost`` or ``QmpLate``, which are all
-``QmpError``. If QEMU carries out a command after its deadline, the caller has already got an error. So if the
-command has added something, that is removed again.
+``QmpError``. If QEMU carries out a command after its deadline, the caller has already got an error. So
+anything that such a late command has added, such as a device, is removed again.
 
 Every disconnect is handled in the same way, whether QEMU ended, an error occurred or ``close`` was called:
 ``closed`` is set, and all waiting callers get ``QmpLost``. Events have the time of their arrival, for
@@ -31,9 +31,12 @@ log = logging.getLogger(__name__)
 
 DEADLINE_S = 10.0
 PATIENCE_S = 30.0
-"""How long after a command's deadline the following ones may wait. They often clean up after it."""
+"""How long later commands may wait after a command has timed out. They often clean up after that command."""
 MOST_UNANSWERED = 6
-"""QEMU stops reading when eight commands wait, even out-of-band ones (monitor/qmp.c in QEMU)."""
+"""The maximum number of commands in flight, not counting out-of-band ones.
+
+When eight commands are queued, QEMU stops reading, even out-of-band commands (monitor/qmp.c in QEMU).
+"""
 _EVENT_QUEUE = 1000
 _TAKEN_BACK_BY: Mapping[str, tuple[str, str, str]] = {
     "device_add": ("device_del", "id", "id"),
@@ -48,7 +51,7 @@ _TAKEN_BACK_BY: Mapping[str, tuple[str, str, str]] = {
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """An event from QEMU. ``at`` is this process's monotonic clock in seconds."""
+    """An event from QEMU. ``at`` is the time of its arrival, from ``time.monotonic``."""
 
     name: str
     data: Mapping[str, Any]
@@ -194,7 +197,7 @@ class Monitor:
 
     @contextlib.asynccontextmanager
     async def listen(self, *names: str) -> AsyncIterator[Subscription]:
-        """Collect events with these names, or all events without any, while the block runs."""
+        """Collect the events with these names while the block runs. Without names, collect all events."""
         subscription = Subscription(frozenset(names), self.name)
         if self.closed.is_set():
             subscription.queue.put_nowait(None)

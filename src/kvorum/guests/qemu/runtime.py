@@ -43,12 +43,12 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     version: str
     """QEMU's version."""
     incoming: bool = False
-    """Whether QEMU waits for a guest that migrates to this node. It still belongs to the other node."""
+    """Whether QEMU waits for an incoming migration. The guest still belongs to the source node."""
     tpm_pid: int = 0
     """The pid of its swtpm; 0 if it has none."""
     tpm_started: int = 0
     standing: bool = False
-    """Whether the guest is paused only briefly, for a snapshot. It must be resumed whatever happens."""
+    """Whether an operation such as a snapshot pauses the guest briefly. The guest must always be resumed."""
     leaving: tuple[str, ...] = ()
     """Settings whose devices the guest was asked to release, and may still release."""
 
@@ -128,7 +128,7 @@ class RunFiles:
         return sorted({int(vmid) for vmid, _, rest in files if vmid.isdigit() and not rest.endswith("log")})
 
     def shorten_output(self, vmid: int) -> None:
-        """Keep only the last lines of long logs, because they are in memory. Blocks."""
+        """Cut long logs down to their last lines, because files in /run use memory. Blocks."""
         for path in (self.path(vmid, "log"), self.path(vmid, "tpm.log")):
             with contextlib.suppress(OSError):
                 if path.stat().st_blocks * 512 > LONGEST_OUTPUT_BYTES:

@@ -43,7 +43,7 @@ def screens(config: GuestConfig) -> Iterator[str]:
     """Returns the display devices. Windows needs one device for each screen, Linux one for all screens."""
     count, memory = config.vga.screens, config.vga.memory_mib
     if count > 1 and not config.windows:
-        # One surface holds all screens. The other sizes keep QEMU's default ratio (64 MiB for 16).
+        # One surface holds all screens. The other sizes keep QEMU's default ratio of 4:1 to ``vgamem_mb``.
         each = memory or VGA_MIB * count
         yield (
             f"qxl-vga,id=vga,max_outputs={count},bus=pci.0,addr=0x2,vgamem_mb={each},"

@@ -47,7 +47,10 @@ log = logging.getLogger(__name__)
 
 READY_DEADLINE_S = 30.0
 ATTACH_DEADLINE_S = 1.0
-"""How long the daemon's start waits for one QEMU. The HA agent starts later, and the watchdog is active."""
+"""How long a starting daemon waits for one QEMU to answer.
+
+It is short because the HA agent only starts afterwards, while the watchdog is already active.
+"""
 
 
 class How(TypedDict):
@@ -70,8 +73,10 @@ class QemuStarter:
         self.files = files
         self.facts = facts
         self.on_begin: Callable[[int, str], Awaitable[None]] | None = None
-        """Called before each start with the guest's id and the node from which it migrates, or an empty text.
-        It raises ``KvorumError`` if the guest must not be started.
+        """The callback that runs before each start.
+
+        It gets the guest's id and the source node of a migration (empty for a normal start). The callback
+        raises ``KvorumError`` if the guest must not be started.
         """
 
     async def start(
@@ -161,7 +166,7 @@ class QemuStarter:
         return begun
 
     async def _check_alone(self, vmid: int, source: str) -> None:
-        """Raise ``GuestError`` if a QEMU of the guest exists, recorded or not, and answering or not."""
+        """Raise ``GuestError`` if the guest already has a QEMU, even one that hangs or has no record."""
         record = self.files.read(vmid)
         pid = record.pid if record else (await asyncio.to_thread(self.resources.qemus)).get(vmid)
         if pid:
@@ -281,9 +286,10 @@ class QemuStarter:
     async def drive(self, vmid: int, key: str, disk: Disk, size_bytes: int = 0) -> Drive | None:
         """Prepare one disk for QEMU. Returns ``None`` for an empty CD drive.
 
-        If the volume belongs to the guest, its file is given to the guest's uid. Any other file keeps its
-        owner, and the daemon passes QEMU a descriptor. ``size_bytes`` is the size that the guest sees; 0 for
-        the whole volume. Raises ``GuestError`` if the disk does not exist or can't be used as a drive.
+        If the volume belongs to the guest, the guest's uid becomes the owner of its file. Any other file
+        keeps its owner, and the daemon passes QEMU a descriptor. ``size_bytes`` is the size that the guest
+        sees; 0 for the whole volume. Raises ``GuestError`` if the disk does not exist or can't be used as a
+        drive.
         """
         if disk.file in ("none", "cdrom"):
             return None
@@ -371,7 +377,7 @@ def _how_to_convert(vmid: int, key: str, disk: Disk, volume: VolumeId) -> str:
 
 
 def _smaller(path: Path, key: str, size_bytes: int) -> int:
-    """Returns the size that the guest sees if a raw volume is larger; 0 for the whole volume. Blocks."""
+    """Returns the disk's size for the guest if the raw volume is larger than that, else 0. Blocks."""
     with path.open("rb") as file:
         whole = file.seek(0, os.SEEK_END)
     seen = seen_bytes(key, size_bytes or whole)

@@ -30,7 +30,7 @@ def arguments(disk: Disk, state: str, control_fd: int) -> list[str]:
 
 @contextmanager
 def line() -> Iterator[tuple[socket.socket, socket.socket]]:
-    """Create connected sockets for QEMU and swtpm. Closes our copies, so that swtpm can end."""
+    """Create connected sockets for QEMU and swtpm. Closes our copies after the block, so swtpm can exit."""
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_STREAM)
     with ours, theirs:
         yield ours, theirs

@@ -1,4 +1,4 @@
-"""Creates the endorsement keys and certificates of a new TPM, which prove that it is a TPM.
+"""Creates the endorsement keys and certificates of a new TPM, which identify it in attestation.
 
 swtpm_setup(8) from Debian's package swtpm-tools writes them into the TPM's volume before the guest's first
 start. A small certificate authority of this node signs them. Without the package the TPM works too, except
@@ -22,8 +22,8 @@ _STATE_BYTES = 1 << 16
 async def endorse(state: Path, authority: Path) -> str:
     """Write keys and certificates into the volume ``state`` of a new TPM 2.0.
 
-    ``authority`` is the directory with the certificate authority's files. Returns the reason if this fails,
-    else an empty text.
+    ``authority`` is the directory with the certificate authority's files. Returns the reason for a failure
+    (empty on success).
     """
     program, signer = shutil.which(PROGRAM), shutil.which(SIGNER)
     if program is None or signer is None:
@@ -56,13 +56,13 @@ async def endorse(state: Path, authority: Path) -> str:
 
 
 def _empty(state: Path) -> None:
-    """Clear a partly written volume. If it begins with zeroes, the first start creates the TPM."""
+    """Zero the start of a partly written volume, so that swtpm creates a new state at the first start."""
     with contextlib.suppress(OSError), state.open("r+b") as volume:
         volume.write(bytes(_STATE_BYTES))
 
 
 def _configure(authority: Path, signer: str) -> None:
-    """Write the configuration of the tools. Their default files belong to libvirt or only to root."""
+    """Write our own configuration for swtpm's tools, whose default files belong to libvirt or root."""
     authority.mkdir(mode=0o700, parents=True, exist_ok=True)
     files: dict[str, dict[str, object]] = {
         "setup.conf": {

@@ -1,8 +1,8 @@
 """Passes USB devices of the host to a guest: finds them in sysfs and opens them for QEMU.
 
 QEMU runs with the guest's own uid and has no access to /dev/bus/usb. It gets each device as an fd set
-(``-add-fd``) and controls it with libusb. The devices have a separate xHCI controller, so a guest without USB
-devices has unchanged hardware.
+(``-add-fd``) and controls it with libusb. The devices have a separate xHCI controller, which only guests with
+USB devices get.
 """
 
 from __future__ import annotations

@@ -17,7 +17,7 @@ YANK_DEADLINE_S = 3.0
 
 
 async def break_off(monitor: Monitor, nodes: Collection[str] = (), *, migration: bool = False) -> None:
-    """Close the connections of these block nodes, and with ``migration`` also that of a migration.
+    """Close the connections of these block nodes, and the migration's too if ``migration`` is set.
 
     Errors are ignored, because the caller then cancels the operation anyway.
     """

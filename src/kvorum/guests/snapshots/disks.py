@@ -1,7 +1,8 @@
 """Creates, rolls back and deletes the snapshots of a guest's disks.
 
-If QEMU has a volume open, QEMU itself takes the snapshot if the storage requires it (``SnapshotBy``). It does
-so in one transaction for all such volumes, so they are from the same instant. The storage handles all others.
+QEMU itself takes the snapshot of a volume that it has open, if the volume's storage requires that
+(``SnapshotBy``). QEMU uses one transaction for all such volumes, so their snapshots are from the same
+instant. The storage takes the snapshots of all other volumes.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from kvorum.storage import SnapshotBy, StorageKind, Storages
 
 STORAGE_DEADLINE_S = 30.0
 QEMU_DEADLINE_S = 600.0
-"""QEMU pauses its guest while it writes a snapshot's tables. This takes minutes for many TiB."""
+"""The deadline for QEMU to write a snapshot's tables, with the guest paused. Many TiB take minutes."""
 
 
 class Disks:
@@ -52,7 +53,7 @@ class Disks:
                 )
 
     async def check_rollback(self, disks: Mapping[str, Disk], name: str) -> None:
-        """Raise ``KvorumError`` if a disk can't be rolled back, before any disk is."""
+        """Raise ``KvorumError`` if any of the disks can't be rolled back. Changes nothing."""
         self.check(disks)
         for kind, volume in self._volumes(disks):
             async with asyncio.timeout(STORAGE_DEADLINE_S):

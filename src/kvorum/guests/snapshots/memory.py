@@ -2,7 +2,8 @@
 
 With ``mapped-ram`` each page has a fixed place in the file. So the file is never larger than the memory, even
 if the guest continues to write, and empty pages use no space (QEMU's docs/devel/migration/mapped-ram, since
-9.0). The guest runs until ``pre-switchover``. Then it is paused, so that its disks are from the same instant.
+9.0). The guest runs until ``pre-switchover``. Then it is paused, so that its memory and its disks are saved
+at the same instant.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ FINISH_DEADLINE_S = 60.0
 CANCEL_DEADLINE_S = 20.0
 LOAD_BASE_S = 120.0
 LOAD_MIB_S = 10.0
-"""Loading fails if the storage is slower than this."""
+"""The slowest accepted rate for loading memory. With ``LOAD_BASE_S``, it determines the deadline."""
 MAX_PASSES = 8
 """If the guest writes faster than its storage, it is paused after this number of passes."""
 _FULL_RATE = 1 << 40
@@ -32,7 +33,7 @@ _ENDED = frozenset({"completed", "failed", "cancelled"})
 _SAVING = {"events": True, "pause-before-switchover": True, "mapped-ram": True, "multifd": False,
            "auto-converge": False}  # fmt: skip
 _AT_REST = frozenset({"pause-before-switchover", "mapped-ram"})
-"""These are off before and after. A migration to another node expects it."""
+"""Capabilities that are switched off after saving or loading, because live migration expects them off."""
 
 
 class Saving:
@@ -43,7 +44,7 @@ class Saving:
         self._log = log
 
     async def until_still(self, path: Path) -> None:
-        """Save memory while the guest runs. Returns once it is paused, before the last pages are sent.
+        """Save memory while the guest runs. Returns once the guest is paused, before the last pages are sent.
 
         Raises ``GuestError`` if QEMU fails, for example without free space, or if there is no progress for 60
         s.

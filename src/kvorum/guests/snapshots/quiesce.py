@@ -30,7 +30,7 @@ _going_on: set[asyncio.Task[None]] = set()
 
 
 class Quiesce:
-    """Use it as ``async with Quiesce(…) as still``. At the end, the guest continues as before."""
+    """An async context manager in which a guest can be paused or frozen. On exit, it continues as before."""
 
     def __init__(self, manager: GuestManager, guest: RunningGuest, task_log: TaskLog) -> None:
         self._manager = manager
@@ -110,7 +110,7 @@ async def go_on(manager: GuestManager, guest: RunningGuest, said: TaskLog, *, fr
 
 
 async def _go_on_later(manager: GuestManager, guest: RunningGuest) -> None:
-    """Resume a guest when no other operation holds it and QEMU answers. Ends if the guest has ended."""
+    """Keep trying to resume a guest, between other operations, until this succeeds or QEMU has ended."""
     while manager.running(guest.vmid) is guest and guest.record.standing:
         await asyncio.sleep(LATER_S)
         try:
@@ -142,7 +142,7 @@ def _note(manager: GuestManager, guest: RunningGuest, standing: bool) -> None:
 
 
 async def insist(work: Callable[[], Awaitable[None]]) -> None:
-    """Call ``work`` up to three times while QEMU refuses or is late. Raises the last error."""
+    """Call ``work`` up to three times while QEMU refuses or times out. Raises the last error."""
     for left in reversed(range(TRIES)):
         try:
             await work()

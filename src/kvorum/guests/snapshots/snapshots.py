@@ -1,9 +1,9 @@
 """Takes snapshots of guests, rolls back to them and deletes them, and completes interrupted operations.
 
 Each operation begins with a write to the store that records it in the configuration (``tree``). It ends with
-another write, which decides. If it is interrupted between the two, a new snapshot is removed. A rollback or a
-deletion can't be undone, so it is completed: at once, by the next daemon, or when the storage is available
-again.
+a second write, which commits it. If taking a snapshot is interrupted between the two writes, the partial
+snapshot is removed. A rollback or a deletion can't be undone, so it is completed: at once, by the next
+daemon, or when the storage is available again.
 """
 
 from __future__ import annotations
@@ -159,15 +159,15 @@ class Snapshots(Settler):
     async def roll_back(self, vmid: int, name: str, *, start: bool = False, who: str, log: TaskLog) -> None:
         """Roll back a guest. If it is running, it is stopped first.
 
-        Afterwards it runs if the snapshot has memory, or with ``start``. Raises ``KvorumError``. Once the
-        first disk is changed, the rollback is always completed, if necessary later.
+        Afterwards the guest runs if the snapshot has memory or if ``start`` is set. Raises ``KvorumError``.
+        Once the rollback is recorded in the configuration, it is always completed, if necessary later.
         """
         async with self._manager.exclusive(vmid, f"rollback to '{name}'"):
             config, found = await self.check_rollback(vmid, name)
             try:
                 await self._registry.replace(config, tree.marked(config, name, Step.ROLL_BACK), who=who)
             finally:
-                # also if the result of the write is unknown: a recorded rollback is completed
+                # Even if the write's result is unknown: a rollback that was recorded must be completed.
                 await to_its_end(self._settle(vmid, log))
             now = self._registry.config(vmid)
             if now.lock == Step.ROLL_BACK.lock:
@@ -235,7 +235,7 @@ class Snapshots(Settler):
         """Delete a snapshot and its memory. Its children get its parent.
 
         Raises ``KvorumError`` if a disk's snapshot can't be deleted; the rest is tried again every minute.
-        ``force`` removes the snapshot from the configuration nevertheless.
+        With ``force``, the snapshot is removed from the configuration despite such errors.
         """
         async with self._manager.exclusive(vmid, f"deletion of snapshot '{name}'"):
             config = self.check_deleting(vmid, name)
@@ -289,8 +289,8 @@ class Snapshots(Settler):
         """Complete or undo one guest's recorded operations. If it fails, logs a warning and retries later."""
         await alive(self._manager, vmid)  # after QEMU's end, the storage handles its disks
         try:
-            # The store acknowledges this after everything sent before. So a write that is not visible now has
-            # failed.
+            # The store acknowledges this empty transaction after all earlier ones. So a write that is still
+            # not visible afterwards has failed.
             await self._store.transact((), who="root@pam")
             for found in tree.snapshots(self._registry.config(vmid)).values():
                 config = self._registry.config(vmid)

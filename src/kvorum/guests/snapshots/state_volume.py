@@ -73,7 +73,7 @@ def kept_in(volume: VolumeId, guest: RunningGuest, config: GuestConfig) -> dict[
 
 
 async def begin_qemu(manager: GuestManager, config: GuestConfig, machine: str, cpu: str) -> RunningGuest:
-    """Start a QEMU with this machine type and CPU that waits for memory. It is recorded as paused."""
+    """Start a QEMU that waits for saved memory, with this machine type and CPU. Marks it ``standing``."""
     starter = manager.starter
     guest = await starter.start(config, machine=machine, cpu=cpu, incoming=True)
     starter.note(guest, msgspec.structs.replace(guest.record, incoming=False, standing=True))

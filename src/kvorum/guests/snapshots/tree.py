@@ -91,7 +91,7 @@ class Snapshot:
 
     @property
     def left_out(self) -> dict[str, Disk]:
-        """The drives that belong to somebody else. The snapshot does not include their content."""
+        """The drives whose volumes the guest does not own. The snapshot does not include their content."""
         return _disks(self.vmid, self.settings, foreign=True)
 
 
@@ -101,7 +101,7 @@ def disks(config: GuestConfig) -> dict[str, Disk]:
 
 
 def left_out(config: GuestConfig) -> dict[str, Disk]:
-    """Returns the drives that belong to somebody else. A snapshot of the guest does not include them."""
+    """Returns the drives whose volumes the guest does not own. A snapshot does not include them."""
     return _disks(config.vmid, config.settings, foreign=True)
 
 
@@ -118,7 +118,7 @@ def snapshots(config: GuestConfig) -> dict[str, Snapshot]:
 def unsettled(config: GuestConfig) -> bool:
     """Returns whether a snapshot has a recorded operation, under way or interrupted.
 
-    When the daemon starts, it calls this for every guest. So this reads no sections.
+    A starting daemon calls this for every guest, so it only searches the lines and parses no sections.
     """
     return any("snapstate" in line for line in config.document.lines)
 
@@ -200,7 +200,7 @@ def marked(config: GuestConfig, name: str, step: Step) -> GuestConfig:
 
 
 def unlocked(config: GuestConfig) -> GuestConfig:
-    """Remove the lock of an operation. Its record in the section stays."""
+    """Remove the lock of a snapshot operation. ``snapstate`` stays in the snapshot's section."""
     return config.edit({}, _locked(config))
 
 
@@ -263,7 +263,7 @@ def _with(config: GuestConfig, name: str, settings: Mapping[str, str], descripti
 
 
 def _locked(config: GuestConfig) -> frozenset[str]:
-    """Returns the lock, if it belongs to an operation on snapshots."""
+    """Returns the keys to delete: ``{"lock"}`` if a snapshot operation has locked the guest, else none."""
     return frozenset({"lock"} if config.lock in {step.lock for step in Step} else ())
 
 

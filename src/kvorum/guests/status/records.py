@@ -100,7 +100,7 @@ class Records:
         return not (waits or registry.exists(vmid) or self._leaves(vmid))
 
     def _whereabouts(self, vmid: int) -> str:
-        """Returns where the configuration of a guest without one on this node is, and what to do."""
+        """Returns the message for a guest that runs here while its configuration is missing or elsewhere."""
         path, node = self._registry.path(vmid), self._registry.owner(vmid)
         if node is None:
             return (

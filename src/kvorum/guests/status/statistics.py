@@ -18,7 +18,7 @@ from kvorum.store import VALUE_BYTES, Store
 
 KEY = "guests"
 INTERVAL_S = 1.2
-"""The web interface must not show rows older than 2 s. The difference is a reserve for busy machines."""
+"""The interval between publications. It leaves busy nodes a margin to the web interface's 2 s age limit."""
 TTL_S = 15.0
 
 _COMPRESSED = b"\x78"
@@ -81,8 +81,9 @@ def read_records(store: Store, only: str = "", key: str = KEY) -> Mapping[str, l
 def encode_records(records: Sequence[GuestRecord], *, compressed: bool) -> bytes:
     """Encode records so that they fit into one published value.
 
-    Many guests are ``compressed`` if all nodes can read that. If the value is still too large, long texts are
-    shortened, and then the last guests are left out. So the others are always published.
+    A value that is too large is compressed if ``compressed`` is set, which requires that all nodes can read
+    that format. Otherwise fields with default values are left out. If the value is still too large, long
+    texts are shortened, and then the last guests are dropped, so that the others are always published.
     """
     encode = _compressed if compressed else _sparse
     told = msgspec.msgpack.encode(records)
@@ -178,7 +179,8 @@ class Traffic(msgspec.Struct, frozen=True):
 def traffic(taps: Iterable[str], net: Path = Path("/sys/class/net")) -> Traffic:
     """Add up the counters of a guest's taps (sysfs-class-net-statistics).
 
-    The guest has sent what the host receives from a tap. Cards without a tap are not counted.
+    The directions are swapped: what a tap receives is what the guest has sent. Cards without a tap are not
+    counted.
     """
     received = sent = 0
     for tap in taps:

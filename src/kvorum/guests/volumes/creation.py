@@ -32,7 +32,7 @@ from kvorum.storage import Part, StorageKind, Storages, convert, inspect, part
 
 _SIZE_DEADLINE_S = 20.0
 MAC_PREFIX = "BC:24:11"
-"""The default prefix of MAC addresses, by which networks know guests of Proxmox VE, too.
+"""The default prefix of generated MAC addresses. Proxmox VE uses the same prefix for its guests.
 
 ``mac_prefix`` in datacenter.cfg replaces it.
 """
@@ -71,7 +71,7 @@ def _spelled_out(changes: Mapping[str, str]) -> dict[str, str]:
 def new_identity(qemu_version: str) -> dict[str, str]:
     """Returns the settings that a guest gets once, when it is created.
 
-    These are the UUIDs of its firmware and its generation, the time, and the version of QEMU.
+    These are its SMBIOS UUID, its ``vmgenid``, and ``meta`` with the creation time and QEMU's version.
     """
     return {
         "meta": f"creation-qemu={qemu_version},ctime={int(time.time())}",

@@ -37,7 +37,7 @@ _WAITS = (
 
 
 class Leftover(msgspec.Struct, frozen=True, kw_only=True):
-    """One leftover."""
+    """A volume, file or lock that an interrupted operation or a former guest has left behind."""
 
     kind: str
     """One of these:
@@ -47,7 +47,7 @@ class Leftover(msgspec.Struct, frozen=True, kw_only=True):
     - ``unsure``: the same on a shared storage, where it may belong to another cluster
     - ``unnamed``: a volume that its guest's configuration does not name
     - ``lock``: a guest is locked, but no task holds it
-    - ``last-state``: kept since this node failed
+    - ``last-state``: a disk's last state from before this node failed, which replication has kept
     """
     vmid: int = 0
     """The guest's id; 0 if it belongs to no guest."""
@@ -58,7 +58,7 @@ class Leftover(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Keeper(ABC):
-    """Keeps something of guests until an administrator removes it."""
+    """A service that keeps guests' data, such as disks' last states, until an administrator removes it."""
 
     @abstractmethod
     async def found(self) -> list[Leftover]:
@@ -108,7 +108,7 @@ class Leftovers:
                 log.line(left.why)
 
     async def forget(self, vmid: int, log: TaskLog) -> None:
-        """Remove what is kept of a guest since this node failed. Raises ``KvorumError``."""
+        """Remove the last state of a guest's disks from before this node failed. Raises ``KvorumError``."""
         for keeper in self.keepers:
             await keeper.remove(vmid, log)
 
@@ -168,7 +168,7 @@ class Leftovers:
     def _locks(self) -> list[Leftover]:
         """Returns the guests whose configuration has a lock that no task here holds.
 
-        A hibernated guest has a lock too, but waits for its next start. It is no leftover.
+        A hibernated guest has a lock too, but waits for its next start. That lock is not a leftover.
         """
         found = []
         for vmid in self._manager.registry.vmids():
@@ -189,7 +189,7 @@ def strays(
     local: Collection[str],
     busy: Collection[int],
 ) -> list[Leftover]:
-    """Returns the volumes that no guest uses and whose names Kvorum has given. Pure.
+    """Returns the volumes that no guest uses and whose names follow Kvorum's own scheme. Pure.
 
     ``guests`` has all guests of the cluster, and whether each is on this node. ``known`` are the volumes that
     a configuration on this node or a record names. ``local`` are the storages that nodes do not

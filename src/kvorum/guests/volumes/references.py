@@ -48,7 +48,7 @@ class Named:
 
     @property
     def disc(self) -> bool:
-        """Whether it is a CD, which guests may share. Cloud-init drives are no CDs in this sense."""
+        """Whether the drive is a CD, which guests may share. Cloud-init drives do not count as CDs here."""
         return self.disk.is_cdrom and not is_cloudinit(self.disk)
 
     @property
@@ -65,12 +65,12 @@ class Named:
 
     @property
     def place(self) -> str:
-        """The setting that names the volume, as words for an error message."""
+        """The setting that names the volume, for an error message, such as ``scsi0 of snapshot 'a'``."""
         return f"{self.key} of snapshot '{self.snapshot}'" if self.snapshot else self.key
 
     @property
     def remedy(self) -> str:
-        """What to do so that the guest no longer uses the volume, as words for an error message."""
+        """The advice for an error message on how to make the guest stop using the volume."""
         if self.snapshot:
             return f"delete the snapshot (qm delsnapshot {self.vmid} {self.snapshot})"
         if self.pending:
@@ -97,7 +97,7 @@ def own_volumes(config: GuestConfig) -> list[VolumeId]:
 
 
 def check_own(config: GuestConfig, what: str, concerned: Callable[[Named], bool]) -> None:
-    """Raise ``GuestError`` if an operation is ``concerned`` with a volume that belongs to somebody else.
+    """Raise ``GuestError`` if ``concerned`` is true for a volume that the guest does not own.
 
     ``what`` begins the error message, for example "can't migrate VM 100".
     """

@@ -1,4 +1,4 @@
-"""Helps operations on guests to finish: now, or later if something prevents it (``core.recovery``)."""
+"""Provides helpers that finish or undo interrupted operations on guests, now or later (``core.recovery``)."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ class Settler(ABC):
 
 
 async def alive(manager: GuestManager, vmid: int) -> RunningGuest | None:
-    """Returns the guest if its QEMU runs. If only the connection has ended, waits up to 5 s for QEMU."""
+    """Returns the guest if its QEMU runs. If QMP has closed, first waits up to 5 s for QEMU to exit."""
     guest = manager.running(vmid)
     if guest is not None and guest.monitor.closed.is_set():
         await guest.process.wait(QEMU_END_S)

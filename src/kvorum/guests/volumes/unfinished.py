@@ -1,10 +1,10 @@
 """Records operations on guests' volumes on disk before they begin, and cleans up after them.
 
-Each operation that creates or removes volumes ends with one write to the store. This write decides: the
-clean-up keeps each recorded volume that a guest's configuration names, and removes the others. The same rule
-holds after success (the volumes of a destroyed guest), failure, cancellation, and the end of a killed daemon.
-If something can't be cleaned up now (no quorum, a storage does not answer), its record stays, and the
-clean-up is tried again.
+Each operation that creates or removes volumes ends with one write to the store. The outcome of this write
+decides what happens to the volumes: the clean-up keeps each recorded volume that a guest's configuration
+names, and removes the others. The same rule applies after a failure, a cancellation, a killed daemon, and a
+success (which is how a destroyed guest's volumes are removed). If something can't be cleaned up now (no
+quorum, a storage does not answer), its record stays, and the clean-up is tried again.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ Restore = Callable[[int, list[VolumeId]], Awaitable[None]]
 
 
 class Note(msgspec.Struct, frozen=True, kw_only=True):
-    """The record on disk. A later version must read it, so its fields only increase."""
+    """The on-disk record of an operation. Later versions must read it, so fields may only be added."""
 
     vmid: int
     purpose: str
@@ -67,7 +67,10 @@ class VolumeOperation:
         return bool(self.note.volumes or self.note.handed) or self.note.created
 
     def reserving(self, volume: VolumeId | None) -> None:
-        """Record a volume before it is created. ``None`` removes the last one: it existed already. Blocks."""
+        """Record a volume before it is created. Blocks.
+
+        ``None`` drops the last recorded volume, because another caller has already taken its name.
+        """
         known = self.note.volumes
         volumes = known[:-1] if volume is None else (*known, str(volume))
         self.write(msgspec.structs.replace(self.note, volumes=volumes))
@@ -123,15 +126,15 @@ class Unfinished(Settler):
         commit: str = "",
         log: TaskLog | None = None,
     ) -> AsyncIterator[VolumeOperation]:
-        """Record an operation while the block runs, then clean up by what the store says.
+        """Record an operation while the block runs, then remove the volumes that no configuration names.
 
         ``volumes`` are those that are created or removed. ``handed`` are those that the guest gets, with
         their old and new names. ``commit`` is the file whose text moves the guest away from this node, see
         ``VolumeOperation.commits``.
 
         The caller must hold the guest (``GuestManager.exclusive``), and must end the block with the write
-        that decides. ``log`` gets a line for each removed volume, and a warning for each that can't be
-        removed now.
+        that commits the operation. ``log`` gets a line for each removed volume, and a warning for each that
+        can't be removed now.
         """
         note = Note(
             vmid=vmid,
@@ -188,7 +191,7 @@ class Unfinished(Settler):
     async def _settle(self, intent: Intent[Note], note: Note, said: TaskLog, *, decided: bool) -> None:
         """Clean up after one operation, and keep a record of what can't be done now.
 
-        ``decided`` says that the store has acknowledged the deciding write.
+        ``decided`` means that the store has acknowledged the write that commits the operation.
         """
         left = await self._carry_out(note, said, decided)
         if left is None:
@@ -205,8 +208,8 @@ class Unfinished(Settler):
         what = f"VM {note.vmid}: {note.purpose}"
         try:
             if not decided:
-                # The store acknowledges this after everything sent before. So a write that is not visible now
-                # has failed.
+                # The store acknowledges this empty transaction after all earlier ones. So a write that is
+                # still not visible afterwards has failed.
                 await self._store.transact((), who="root@pam")
                 if note.created and self._is_being_made(note.vmid):
                     await self._manager.end(note.vmid, "its creation was interrupted")
@@ -278,7 +281,7 @@ class Unfinished(Settler):
         return False
 
     def _owned(self, volume: VolumeId) -> bool:
-        """Returns whether a guest's configuration names a volume. A shared storage counts on all nodes."""
+        """Returns whether any guest on this node names a volume, or on any node if the storage is shared."""
         entries = {entry.id: entry for entry in self._storages.config().entries}
         entry = entries.get(volume.storage)
         shared = entry is not None and entry.shared
@@ -292,7 +295,7 @@ class Unfinished(Settler):
 
 
 def _digest(data: bytes) -> str:
-    """Returns the same value as ``File.digest``."""
+    """Returns the SHA-1 of the data in hex, like ``File.digest``."""
     return hashlib.sha1(data, usedforsecurity=False).hexdigest()
 
 

@@ -91,7 +91,7 @@ _FLAGS = frozenset(
      "pre-enrolled-keys"}
 )  # fmt: skip
 _NAMED = {"serial": 20, "model": 40, "vendor": 8, "product": 16}
-"""Texts that a disk reports to its guest, percent-encoded, with their longest length in bytes."""
+"""The percent-encoded identity strings that a disk reports to its guest, with their maximum size in bytes."""
 THROTTLES = frozenset(name for name in _DISK_KEYS if name.startswith(("bps", "iops", "mbps")))
 """The I/O limits of a disk. They are whole numbers; only those of ``mbps`` may have a fraction."""
 _SIZE_WITH_UNIT = re.compile(r"(\d+(?:\.\d+)?)\s*([KMGTkmgt])(?:i?[Bb])?")
@@ -110,7 +110,7 @@ class Disk:
     def parse(cls, text: str) -> Disk:
         """Parse ``FILE,key=value,…``. Raises ``ValueError`` only if no volume can be read.
 
-        So the volume of a drive is known even if its options are wrong. ``check`` validates the options.
+        This way a drive's volume is known even if its options are wrong. ``check`` validates the options.
         """
         file, options = "", {}
         for key, value in property_string.parts(text):
@@ -195,7 +195,7 @@ class Disk:
 
 
 def _check_told(key: str, value: str) -> None:
-    """Check the options that the guest sees. Raises ``ValueError``."""
+    """Check ``serial``, ``model``, ``vendor``, ``product``, ``wwn`` and ``queues``. Raises ``ValueError``."""
     if key in _NAMED:
         decoded = unquote(value)
         if not 1 <= len(decoded.encode()) <= _NAMED[key] or not decoded.isprintable() or "," in decoded:
@@ -209,7 +209,7 @@ def _check_told(key: str, value: str) -> None:
 
 
 def bus_disk(text: str) -> Disk:
-    """Parse and check a drive on a bus. Raises ``ValueError``, also for options of state disks."""
+    """Parse and check a drive on a bus. Raises ``ValueError``, also for EFI-only or TPM-only options."""
     disk = Disk.parse(text)
     disk.check()
     for key in disk.options:

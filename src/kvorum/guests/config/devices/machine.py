@@ -131,7 +131,7 @@ class Machine:
     aw_bits: int | None = None
     """The address width of the IOMMU."""
     sleep: Mapping[str, bool] = field(default_factory=dict)
-    """Whether the guest may sleep in memory (``s3``) and on disk (``s4``); only settings that are present."""
+    """Whether the guest may suspend to RAM (``s3``) and to disk (``s4``). Has only the keys that are set."""
 
     _FORM: ClassVar[re.Pattern[str]] = re.compile(
         r"pc|q35|pc-(?:i440fx|q35)-\d+(?:\.\d+)+(?:\+pve\d+)?(?:\.pxe)?"
@@ -139,7 +139,7 @@ class Machine:
 
     @classmethod
     def parse(cls, text: str) -> Machine:
-        """Parse ``TYPE,viommu=…``. Drops suffixes of Proxmox VE's versions. Raises ``ValueError``."""
+        """Parse ``TYPE,viommu=…``. Drops the suffixes ``+pveN`` and ``.pxe``. Raises ``ValueError``."""
         parts = property_string.parse(text, "type")
         kind = parts.get("type", "pc")
         if not cls._FORM.fullmatch(kind):
@@ -164,7 +164,7 @@ class Machine:
 
     @property
     def is_q35(self) -> bool:
-        """Whether it is of the q35 family."""
+        """Whether the machine type belongs to the q35 family."""
         return "q35" in self.type
 
 

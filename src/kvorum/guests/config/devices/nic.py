@@ -26,7 +26,7 @@ NIC_MODELS = {
 }
 _NIC_KEYS = ("bridge", "firewall", "link_down", "macaddr", "model", "mtu", "queues", "rate", "tag", "trunks")
 _MAC_ELSEWHERE = re.compile(r"(?:[0-9A-F]{2}-){5}[0-9A-F]{2}|[0-9A-F]{4}(?:\.[0-9A-F]{4}){2}|[0-9A-F]{12}")
-"""A MAC address in the notation of Windows, of switches, or without separators."""
+"""Other notations of a MAC address: ``BC-24-11-00-00-01``, ``BC24.1100.0001`` and ``BC2411000001``."""
 _MAC = re.compile(r"[0-9A-F]{2}(?::[0-9A-F]{2}){5}")
 _BRIDGE = re.compile(r"[-_.\w]{1,15}")
 
@@ -37,7 +37,7 @@ class Nic:
 
     model: str
     mac: str
-    """In upper case; empty if none is assigned yet."""
+    """The MAC address in upper case; empty if none is assigned yet."""
     bridge: str | None
     options: Mapping[str, str]
 

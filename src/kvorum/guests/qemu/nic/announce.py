@@ -1,4 +1,4 @@
-"""Announces the network cards of a migrating guest at the target, before QEMU there can do it.
+"""Announces a migrating guest's MAC addresses from the target node, earlier than the target's QEMU can.
 
 Switches send a guest's frames to the source until they see its address at the target, and the source drops
 them. QEMU announces the address only when it has loaded the last memory and all devices. Frames that reach
@@ -20,7 +20,10 @@ from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.nic.arguments import Link
 
 REPEAT_AFTER_S = 0.4
-"""The guest first answers the frames that have waited. An announcement is work for its driver, too."""
+"""The delay before the repeated announcement, which also makes work for the guest's network driver.
+
+The delay lets the guest first answer the frames that have waited in the tap.
+"""
 _TUNGETVNETHDRSZ = 0x800454D7  # linux/if_tun.h
 _BROADCAST = b"\xff" * 6
 _RARP, _ETHERNET, _IPV4, _REVERSE_REQUEST = 0x8035, 1, 0x0800, 3
@@ -48,7 +51,7 @@ class Announcer:
                 self._taps[os.dup(link.fds[0])] = nics[key].mac
 
     def announce(self) -> None:
-        """Send one frame from each card, and release the taps. Errors are ignored, since QEMU repeats it."""
+        """Send one frame from each card, and release the taps. Ignores errors: QEMU announces them too."""
         for tap, mac in self._taps.items():
             with contextlib.suppress(OSError):
                 (header_bytes,) = struct.unpack("i", fcntl.ioctl(tap, _TUNGETVNETHDRSZ, bytes(4)))
@@ -62,7 +65,7 @@ class Announcer:
 
 
 async def repeat(guest: RunningGuest) -> None:
-    """Have QEMU and the guest announce the cards again, in case the guest was resumed after QEMU's series."""
+    """Have QEMU and the guest announce the cards again, in case the guest resumed after QEMU's last round."""
     if any(nic.bridge for nic in guest.config.nics.values()):
         await asyncio.sleep(REPEAT_AFTER_S)
         with contextlib.suppress(GuestError):

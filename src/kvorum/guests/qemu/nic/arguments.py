@@ -9,7 +9,7 @@ from kvorum.guests.config import GuestConfig, Nic
 from kvorum.guests.config.devices import NIC_MODELS
 
 _ISA = ((0x300, 9), (0x320, 10), (0x340, 11), (0x360, 3), (0x280, 4), (0x380, 5))
-"""I/O ports and interrupts of ISA cards, with the values that QEMU uses for its own."""
+"""The I/O port and the interrupt of each ISA card. QEMU uses the same values by default."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,10 +17,10 @@ class Link:
     """The host's side of a network card: the descriptors of a tap. Without any, QEMU's own NAT is used."""
 
     fds: tuple[int, ...] = ()
-    """One for each queue."""
+    """The tap's descriptors, one for each queue."""
     vhost_fds: tuple[int, ...] = ()
     mtu: int = 0
-    """The bridge's MTU, for a card that is to have the same."""
+    """The bridge's MTU, which a card with ``mtu=1`` inherits."""
 
 
 def arguments(config: GuestConfig, links: Mapping[str, Link]) -> list[str]:

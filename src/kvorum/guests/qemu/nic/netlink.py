@@ -19,11 +19,14 @@ _INGRESS = 0xFFFF0000
 _ETH_P_ALL = 0x0003
 _BURST_S = 0.05
 _BURST_BYTES_MIN = 64 << 10
-"""The burst must take a whole frame. With segmentation offload (GSO), a guest's frame has up to 64 KiB."""
+"""The minimum burst size. It must hold a whole frame, which has up to 64 KiB with segmentation offload."""
 
 
 class Route(Protocol):
-    """The used part of pyroute2's ``IPRoute``. Refusals are ``NetlinkError`` with the errno in ``code``."""
+    """The methods of pyroute2's ``IPRoute`` that this module uses.
+
+    If the kernel refuses, they raise ``NetlinkError`` with the errno in ``code``.
+    """
 
     def link(self, command: str, **attributes: object) -> object:
         """Add or change a network link (RTM_NEWLINK and similar)."""
@@ -77,7 +80,8 @@ def make_vlan_bridge(route: Route, key: str, plan: Cable) -> None:
 def set_rate(route: Route, tap: int, plan: Cable) -> bool:
     """Limit the rate of a tap: shape what goes to the guest, and drop excess frames from the guest.
 
-    Returns whether both limits are in effect. A kernel without the ``police`` action has only the first.
+    Returns whether both limits are in effect. A kernel without the ``police`` action can only limit the
+    traffic to the guest.
     """
     rate = plan.rate_bytes_s
     burst = max(int(rate * _BURST_S), _BURST_BYTES_MIN)

@@ -42,7 +42,7 @@ class Taps:
     fds: tuple[int, ...]
     mtu: int
     one_way: bool = False
-    """Whether the rate limit applies only to what the guest receives, because the kernel can't do more."""
+    """Whether the rate limit applies only to what the guest receives, because the kernel lacks ``police``."""
 
 
 async def open_tap(vmid: int, key: str, nic: Nic) -> Taps:

@@ -1,8 +1,9 @@
 """Plans how a network card's tap is connected: its bridge, its VLANs and its rate. Pure.
 
-On a VLAN-aware bridge, the tap's port gets VLANs: the guest sees ``tag`` untagged and ``trunks`` tagged.
-Without both, it sees all VLANs. On another bridge, a tag needs a separate bridge such as ``vmbr0v5``. Its
-ports are VLAN devices on the ports of the first bridge. Proxmox VE uses the same names.
+On a VLAN-aware bridge, the tap's port gets VLANs: the guest sees ``tag`` untagged and ``trunks`` tagged. With
+neither option, the guest sees all VLANs. On a bridge that is not VLAN-aware, a tag needs a separate bridge
+such as ``vmbr0v5``, whose ports are VLAN devices on the ports of the card's bridge. Proxmox VE uses the same
+names.
 """
 
 from __future__ import annotations
@@ -95,10 +96,11 @@ def cable(key: str, nic: Nic, bridge: Bridge) -> Cable:
 
 
 def _tap_address(mac: str) -> str:
-    """Returns an address for the tap: the guest's, with a first byte that is higher than on real cards.
+    """Returns the tap's MAC address: the guest's, with a first byte that is higher than on real cards.
 
-    A bridge without an address of its own uses the lowest address of its ports. If this changed whenever a
-    guest starts or stops, the host would be unreachable until all others had learned the new address.
+    A bridge without an address of its own uses the lowest address of its ports. If that address changed
+    whenever a guest starts or stops, the host would be unreachable until its neighbours had learned the new
+    one.
     """
     if not mac:
         return ""
