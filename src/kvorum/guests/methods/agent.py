@@ -119,7 +119,7 @@ async def _ask(
     except AgentAbsent:
         raise
     except GuestError:
-        if command == "fsfreeze-freeze":  # some file systems may be frozen already, or all of them later
+        if command == "fsfreeze-freeze":  # the freeze may have partly succeeded, or may still complete
             with contextlib.suppress(GuestError):
                 await agent.ask("guest-fsfreeze-thaw")
         raise
@@ -134,9 +134,10 @@ async def _simple(ctx: Context, vmid: int, command: str) -> Answer:
 
 
 async def _tell(agent: AgentChannel, guest: RunningGuest, command: str) -> None:
-    """Run a command that has no answer on success: the guest then sleeps or ends, as QEMU reports.
+    """Run a command that suspends or shuts down the guest, and wait briefly for QEMU to report that.
 
-    Raises ``GuestError`` if no agent answers or if it refuses.
+    The agent does not answer these commands on success. Raises ``GuestError`` if no agent responds, or if the
+    agent refuses the command.
     """
     async with guest.monitor.listen(*_ASLEEP) as events:
         telling, asleep = asyncio.create_task(agent.tell(command)), asyncio.create_task(events.next())
@@ -190,7 +191,7 @@ async def execute_status(ctx: Context, p: PidParameters) -> Answer:
 @method("POST", "/kvorum/nodes/{node}/qemu/{vmid}/guest-exec", permission=RootOnly(), where=Where.NODE,
         protected=True, commands=(Command("qm guest exec", "vmid", "command..."),))  # fmt: skip
 async def run(ctx: Context, p: RunParameters) -> Answer:
-    """Run a program in the guest and wait up to ``timeout`` seconds for its end (0: without a limit)."""
+    """Run a program in the guest and wait up to ``timeout`` seconds for it to exit (0: no limit)."""
     pid = await _begin(ctx, p.vmid, p.command, p.input_data)
     if not p.synchronous:
         return {"pid": pid}
@@ -242,7 +243,7 @@ async def set_user_password(ctx: Context, p: PasswordParameters) -> Answer:
 
 @contextlib.asynccontextmanager
 async def _opened(ctx: Context, vmid: int, path: str, mode: str) -> AsyncIterator[object]:
-    """Open a file in the guest for the block. An error in writing may only be reported when it is closed."""
+    """Open a file in the guest, and close it afterwards. The agent may report a write error only on close."""
     handle = await _ask(ctx, vmid, "file-open", {"path": path, "mode": mode})
     written = False
     try:

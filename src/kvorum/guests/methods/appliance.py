@@ -63,7 +63,7 @@ async def import_ovf(ctx: Context, p: OvfParameters) -> Work:
 
 
 def _file(ctx: Context, manifest: str) -> Path:
-    """Returns the path of a volume with content 'import', or the path as it is."""
+    """Returns the path of ``manifest``, which is a volume with content 'import' or already a path."""
     if manifest.startswith("/") or ":" not in manifest:
         return Path(manifest)
     try:

@@ -191,7 +191,7 @@ async def _ask_ha(
     log: TaskLog,
     timeout: int | None = None,
 ) -> list[int]:
-    """Ask HA to start or stop the guests that it manages. Returns all others."""
+    """Ask HA to start or stop the guests that it manages. Returns the ids of the other guests."""
     others = []
     for vmid in vmids:
         work = high_availability(ctx).work(Wanted(action, vmid, ctx.identity.name, timeout))
@@ -203,7 +203,7 @@ async def _ask_ha(
 
 
 class _OfGuest:
-    """Passes log lines of one guest to the task's log, with the guest's id. Ignores progress."""
+    """A task log that prefixes each line with the guest's id. Ignores progress."""
 
     def __init__(self, vmid: int, log: TaskLog) -> None:
         self._vmid = vmid
@@ -242,7 +242,10 @@ def check_online(ctx: Context, target: str) -> None:
 
 
 def require_all_named(ctx: Context, vms: Sequence[int] | None, privilege: str) -> None:
-    """Raise ``PermissionDenied`` if the caller lacks the privilege on the named guests, or else on ``/``."""
+    """Raise ``PermissionDenied`` unless the caller has the privilege on each guest in ``vms``.
+
+    If ``vms`` is ``None``, the caller needs the privilege on ``/``.
+    """
     for place in ["/"] if vms is None else [f"/vms/{vmid}" for vmid in vms]:
         if not ctx.allowed(place, privilege):
             raise PermissionDenied(f"Permission check failed ({place}, {privilege})")

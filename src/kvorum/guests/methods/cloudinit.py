@@ -1,4 +1,4 @@
-"""Shows a guest's settings for cloud-init with pending changes, and updates its cloud-init drive."""
+"""Shows a guest's current and pending cloud-init settings, and updates its cloud-init drive."""
 
 from __future__ import annotations
 

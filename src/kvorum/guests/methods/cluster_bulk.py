@@ -1,8 +1,8 @@
 """Starts, shuts down, suspends or migrates many guests of the whole cluster in one task.
 
-The task runs on the node that got the request. For each guest, it starts a normal task on the guest's node,
-in the name of the same user, with a limit on parallel ones. If the task is stopped, it starts no more of
-them, but those that are running continue.
+The bulk task runs on the node that received the request. For each guest, it starts a normal task on the
+guest's node, as the same user. Only a limited number of these tasks run at once. If the bulk task is stopped,
+it starts no further tasks, but the running ones continue.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ _PART = "/kvorum/nodes/{node}/bulk/{vmid}"
 _END = "/kvorum/nodes/{node}/ended/{upid}"
 ASK_TIMEOUT_S = 20.0
 WAIT_S = 30.0
-"""How long one request waits for the end of a guest's task. Then it is repeated."""
+"""How long one request waits for a guest's task to end. After that, the request is repeated."""
 MOST_FAILURES = 10
 """How many requests in a row may fail before a guest's task counts as lost. Its node may be restarting."""
 AGAIN_S = 2.0
@@ -88,7 +88,7 @@ class BulkMigrate(_Bulk):
 
 
 class Part(GuestPath):
-    """The request for one guest that the task's node sends to the guest's node."""
+    """The request that the bulk task sends to a guest's node to start the task for that guest."""
 
     action: Action
     user: str
@@ -163,7 +163,7 @@ async def part(ctx: Context, p: Part) -> str:
 
 @method("GET", _END, permission=NodeOnly(), where=Where.NODE, protected=True)
 async def part_end(ctx: Context, p: PartEnd) -> str | None:
-    """Wait for the end of a guest's task. Returns its status, or nothing while it runs."""
+    """Wait for a guest's task to end. Returns its status, or nothing if it is still running after 30 s."""
     try:
         return (await ctx.service(TaskRunner).wait(p.upid, WAIT_S)).status
     except DeadlineExceeded:
@@ -244,7 +244,9 @@ def _work(
     privilege: str = "VM.PowerMgmt",
     workers: int = 4,
 ) -> Work:
-    """Returns the task for all guests, or without named ones, for those whose reported status is ``wanted``.
+    """Returns the bulk task for the guests in ``p.vms``.
+
+    Without ``p.vms``, the task covers all guests whose reported status is ``wanted`` (any status if empty).
 
     Raises ``PermissionDenied``, and ``ParameterError`` for a guest that does not exist.
     """
@@ -296,7 +298,7 @@ async def _end_of(peers: Peers, node: str, upid: str) -> str:
 
 
 def _concerned(record: GuestRecord | None, wanted: str) -> bool:
-    """Returns whether the action applies to a guest, by its node's report. Without a report, it does."""
+    """Returns whether the action applies to a guest, based on its node's report; true without a report."""
     if record is None or not wanted:
         return True
     stands_still = wanted == "stopped" and record.qmpstatus == "paused"

@@ -185,7 +185,7 @@ async def read_pending(ctx: Context, p: GuestPath) -> list[pending.Row]:
 @method("PUT", f"{_BASE}/config", permission=_CONFIG, where=Where.NODE, protected=True,
         commands=(Command("qm set", "vmid"),))  # fmt: skip
 async def update(ctx: Context, p: ConfigParameters) -> None:
-    """Set virtual machine options, at once. For disk work better use the POST method."""
+    """Set virtual machine options synchronously. Prefer the POST method for changes that create disks."""
     change = _options(ctx, p)
     drives = {key: value for key, value in change.changes.items() if is_disk_key(key)}
     cds = {key: value for key, value in drives.items() if Disk.parse(value).is_cdrom}
@@ -247,8 +247,10 @@ async def unlock(ctx: Context, p: GuestPath) -> None:
 @method("GET", "/kvorum/nodes/{node}/qemu/{vmid}/showcmd", permission=RootOnly(), where=Where.NODE,
         protected=True, commands=(Command("qm showcmd", "vmid", output="qm_showcmd"),))  # fmt: skip
 async def show_command(ctx: Context, p: ShowCommandParameters) -> list[str | list[str]]:
-    """Show the command line that starts the VM, or that started it at a ``snapshot``. File descriptors are
-    numbered from 3. ``pretty`` puts each option on a line of its own."""
+    """Show the command line that starts the VM, or the one for a ``snapshot``.
+
+    File descriptors are numbered from 3. ``pretty`` puts each option on its own line.
+    """
     manager, storages = ctx.service(GuestManager), ctx.service(Storages)
     config = manager.registry.config(p.vmid)
     config = _at(config, p.snapshot) if p.snapshot else config.applied()
@@ -277,7 +279,7 @@ def _at(config: GuestConfig, snapshot: str) -> GuestConfig:
 
 
 def shown_settings(settings: Mapping[str, str], description: str) -> dict[str, object]:
-    """Returns settings and notes with the types of the API's schema. Hides the password."""
+    """Returns the settings and the description, typed as in the API's schema. Masks ``cipassword``."""
     shown = {key: options.shown(key, value) for key, value in settings.items()}
     secret = {"cipassword": MASK} if "cipassword" in settings else {}
     return {**shown, **secret, **({"description": description} if description else {})}

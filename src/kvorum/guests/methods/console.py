@@ -80,8 +80,8 @@ async def display(ctx: Context, p: DisplayParameters) -> DisplayOffer:
     """Creates a VNC proxy connection to the virtual machine's display.
 
     The websocket uses the RFB protocol and VNC's password authentication. Without a generated password, the
-    ticket is the password, of which VNC uses the first eight characters. The client may then omit it, because
-    the websocket has already checked the ticket.
+    ticket is the password (VNC uses its first eight characters). In that case the client may skip VNC's
+    authentication, because the websocket has already checked the ticket.
     """
     from kvorum.guests.console import display, rfb
 
@@ -129,7 +129,7 @@ async def terminal(ctx: Context, p: TerminalParameters) -> ConsoleOffer:
 
 @method("GET", f"{_BASE}/vncwebsocket", permission=_CONSOLE, where=Where.NODE, protected=True, websocket=True)
 async def websocket(ctx: Context, p: GuestSocketParameters) -> Conversation:
-    """Opens a websocket for a console that was asked for by ``vncproxy`` or ``termproxy``."""
+    """Opens the websocket of a console that was requested with ``vncproxy`` or ``termproxy``."""
     return taken(ctx, p, _path(p.vmid))
 
 

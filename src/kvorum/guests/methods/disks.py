@@ -115,7 +115,7 @@ async def move(ctx: Context, p: MoveParameters) -> Work:
 
 
 def _move(ctx: Context, p: MoveParameters) -> Work:
-    from kvorum.guests.disk_move.move import DiskMoveOptions, Mover  # here, because pveproxy moves no disks
+    from kvorum.guests.disk_move.move import DiskMoveOptions, Mover  # lazy: pveproxy does not need it
 
     assert p.storage is not None
     path = f"/storage/{p.storage}"
@@ -184,7 +184,10 @@ def _reassign(ctx: Context, p: MoveParameters) -> Work:
 @method("PUT", f"{_BASE}/unlink", permission=Privilege("/vms/{vmid}", "VM.Config.Disk"), where=Where.NODE,
         protected=True, commands=(Command("qm disk unlink", "vmid", aliases=("qm unlink",)),))  # fmt: skip
 async def unlink(ctx: Context, p: UnlinkParameters) -> None:
-    """Unlink disks: they become unused; with ``force``, and for unused ones, their volumes are destroyed."""
+    """Detach disks and keep them as unused disks.
+
+    With ``force``, or if a disk is already unused, its volume is destroyed.
+    """
     keys = frozenset(words(p.idlist))
     if wrong := sorted(key for key in keys if not is_disk_key(key) and not key.startswith("unused")):
         raise ParameterError({"idlist": f"'{wrong[0]}' is not a disk; write keys such as scsi1, unused0"})
@@ -195,7 +198,7 @@ async def unlink(ctx: Context, p: UnlinkParameters) -> None:
         protected=True, task=True,
         commands=(Command("qm disk resize", "vmid", "disk", "size", aliases=("qm resize",)),))  # fmt: skip
 async def resize(ctx: Context, p: ResizeParameters) -> Work:
-    """Extend a disk to a size, or by a size that begins with '+'. Shrinking is not supported."""
+    """Grow a disk to the given size, or by that size if it begins with '+'. Shrinking is not supported."""
     changes, who = changes_of(ctx), ctx.identity.name
     held = ctx.service(GuestManager).held(p.vmid)
     check_resized(ctx, ctx.service(GuestManager).registry.config(p.vmid), p.disk)

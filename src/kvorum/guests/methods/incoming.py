@@ -1,4 +1,4 @@
-"""Methods of the target of a migration, which the source calls. ``migration.target`` does the work."""
+"""API methods that the source of a migration calls on the target. ``migration.target`` does the work."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class TokenParameters(GuestPath):
 
 
 def _incoming(ctx: Context) -> Incoming:
-    from kvorum.guests.migration.target import Incoming  # here, because pveproxy migrates none
+    from kvorum.guests.migration.target import Incoming  # lazy: pveproxy does not need it
 
     return ctx.service(Incoming)
 

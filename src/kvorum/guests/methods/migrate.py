@@ -1,4 +1,4 @@
-"""Checks and starts the migration of a guest to another node, which ``migration.source`` carries out.
+"""Checks and starts the migration of a guest to another node. ``migration.source`` does the work.
 
 ``incoming`` has the methods that the source calls on the target.
 """
@@ -145,7 +145,7 @@ async def migrate(ctx: Context, p: MigrateParameters) -> Work:
 
 def migration_of(ctx: Context, options: MigrationOptions, log: TaskLog) -> Migration:
     """Create the object for one migration, with this daemon's services."""
-    from kvorum.guests.migration.source import Migration, Services  # here, because pveproxy migrates none
+    from kvorum.guests.migration.source import Migration, Services  # lazy: pveproxy does not need it
 
     services = Services(
         ctx.service(GuestManager),

@@ -27,9 +27,10 @@ Setting = Annotated[str | None, BeforeValidator(_text)]
 
 
 def refused(why: str) -> AfterValidator:
-    """Refuse any value except the default for a parameter that has no effect here.
+    """Returns a validator for an unsupported parameter. It accepts only an empty or false value.
 
-    Clients may send the default. Other values would be ignored silently, so they are refused with the reason.
+    Clients may send the default. Any other value is refused with the reason ``why``, instead of being ignored
+    silently.
     """
 
     def check(value: object) -> object:
@@ -48,7 +49,7 @@ SkipLock = Annotated[RootBoolean, Field(description="Ignore the lock of the VM. 
 
 
 class GuestPath(Parameters):
-    """A guest on a node."""
+    """The path parameters that identify a guest: its node and its id."""
 
     node: NodeName
     vmid: Vmid
@@ -75,7 +76,8 @@ def with_settings(base: type[P]) -> type[P]:
 def settings_of(parameters: Parameters, own: frozenset[str]) -> dict[str, str]:
     """Returns the given settings, checked and normalized. Leaves out those without a value.
 
-    Raises ``ParameterError`` with a sentence for each invalid one.
+    ``own`` names the parameters that are not settings. Raises ``ParameterError`` with a message for each
+    invalid setting.
     """
     return {key: value for key, value in _given(parameters, own).items() if value}
 
@@ -109,7 +111,10 @@ def _given(parameters: Parameters, own: frozenset[str]) -> dict[str, str]:
 
 
 def _check_length(key: str, value: str) -> None:
-    """Raise ``ValueError`` if a value is too long, because all nodes store it and exchange some values."""
+    """Raise ``ValueError`` if a value is too long.
+
+    The length is limited because every node stores the configuration, and nodes exchange some of its values.
+    """
     if len(value) > (most := _LONGEST.get(key, LONGEST_SETTING)):
         raise ValueError(f"the value has {len(value)} characters; at most {most} are allowed")
 
@@ -120,7 +125,11 @@ def words(text: str | None) -> list[str]:
 
 
 def storage_map(text: str | None) -> Mapping[str, str]:
-    """Parse ``a:b,c:d``, or one storage for all (``*``). ``1`` keeps all. Raises ``ParameterError``."""
+    """Parse ``targetstorage`` into a map from source storages to target storages.
+
+    ``a:b,c:d`` gives pairs. A single storage is the target for all others, and gets the key ``*``. ``1`` maps
+    each storage to itself. Raises ``ParameterError``.
+    """
     result: dict[str, str] = {}
     for word in words(text):
         here, colon, there = word.partition(":")

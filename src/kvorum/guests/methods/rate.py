@@ -17,7 +17,7 @@ from kvorum.store.options import cluster_option
 def rate_kib_s(ctx: Context, operation: str, asked: int | None, storages: Iterable[str]) -> int:
     """Returns the limit for a copy that uses these storages, in KiB/s; 0 for none.
 
-    A copy without storages has the cluster's limit. Only users who may change the cluster's options
+    If ``storages`` is empty, the cluster's limit applies, and only users who may change the cluster's options
     (``Sys.Modify``) may exceed it. Raises ``StorageError`` for a storage that does not exist.
     """
     config = ctx.service(Storages).config()
@@ -39,10 +39,10 @@ def _volume(key: str, source: str) -> VolumeId:
 
 
 def import_rates_kib_s(ctx: Context, settings: Mapping[str, str], asked: int | None) -> dict[str, int]:
-    """Returns the limit for each drive that is filled from an image, by its key.
+    """Returns the speed limit in KiB/s for each drive with ``import-from``, by the drive's key.
 
-    The first data of a guest counts as ``restore``, as in Proxmox VE's schema. Raises ``ParameterError`` for
-    an invalid source.
+    Imports use the limit for ``restore``, as in Proxmox VE's schema. Raises ``ParameterError`` for an invalid
+    source.
     """
     rates = {}
     for key, value in settings.items():

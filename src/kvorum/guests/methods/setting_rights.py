@@ -33,7 +33,10 @@ _PRIVILEGES = {
     ),
     "VM.Config.Disk": ("unused",),
 }  # fmt: skip
-"""The settings by privilege, without the numbers. All others need ``VM.Config.Options``."""
+"""The settings that each privilege covers, without their index (``net`` stands for ``net0``, ``net1``, …).
+
+Drives are handled in ``privileges``. All other settings need ``VM.Config.Options``.
+"""
 _BY_FAMILY = {family: privilege for privilege, families in _PRIVILEGES.items() for family in families}
 _ROOT_ONLY = frozenset({"args", "hookscript", "hostpci", "parallel", "virtiofs"})
 BRIDGES = "/sdn/zones/localnetwork"
@@ -54,7 +57,10 @@ def privileges(key: str, value: str) -> frozenset[str]:
 def check_change(
     ctx: Context, settings: Mapping[str, str], gone: Iterable[str], present: GuestConfig
 ) -> None:
-    """Check new values, and values that are deleted or reverted. Raises ``PermissionDenied``."""
+    """Check that the caller may set ``settings``, and delete or revert ``gone``.
+
+    Raises ``PermissionDenied``.
+    """
     path, waiting = f"/vms/{present.vmid}", present.pending
     sources = (settings, present.settings, present.unread, waiting.changes, waiting.unread)
     for key in sorted({*settings, *gone}):
@@ -68,7 +74,7 @@ def check_change(
 
 
 def check_given(ctx: Context, settings: Mapping[str, str], present: GuestConfig | None = None) -> None:
-    """Check the devices, snippets and bridges in new values.
+    """Check that the caller may use the devices, snippets and bridges in the new values.
 
     ``present`` is the guest's configuration. Unchanged snippets and bridges need no further privilege. Raises
     ``PermissionDenied``.
@@ -82,7 +88,7 @@ def check_given(ctx: Context, settings: Mapping[str, str], present: GuestConfig 
 
 
 def check_cards(ctx: Context, settings: Mapping[str, str], had: Mapping[str, str]) -> None:
-    """Check the bridges and VLANs of network cards that are new or connected differently than before.
+    """Check that the caller may use the bridge and VLANs of each new or reconnected network card.
 
     Raises ``PermissionDenied``.
     """
@@ -113,7 +119,7 @@ def _check_node(ctx: Context, key: str, value: str) -> None:
 
 
 def _of_node(key: str, value: str) -> bool:
-    """Returns whether the value of a USB device or a serial port is a device of the node."""
+    """Returns whether a ``usbN`` or ``serialN`` setting passes a host device through to the guest."""
     if not value or _family(key) not in ("usb", "serial"):
         return False
     try:
@@ -123,7 +129,7 @@ def _of_node(key: str, value: str) -> bool:
 
 
 def _check_snippets(ctx: Context, value: str) -> None:
-    """Check the privilege to manage the storages of snippets, because snippets may contain secrets."""
+    """Require ``Datastore.Allocate`` on each snippet's storage, because snippets may contain secrets."""
     for volume in cloud.custom(value).values():
         path = f"/storage/{volume.storage}"
         if not ctx.allowed(path, "Datastore.Allocate"):
@@ -137,7 +143,7 @@ def _place(value: str) -> tuple[str | None, str, str]:
 
 
 def _check_bridge(ctx: Context, key: str, nic: Nic) -> None:
-    """Check the privilege for a card's bridge, or for its only VLAN on the bridge."""
+    """Require ``SDN.Use`` on a card's bridge, or on its VLAN if the card has a tag and no trunks."""
     if nic.bridge is None and is_root(ctx):
         return
     if nic.bridge is None:

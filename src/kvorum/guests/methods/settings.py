@@ -15,12 +15,12 @@ LIVE_RESTORE = "Start the VM at once from the backup, and restore its disks whil
 
 
 class _WithSettings(Parameters):
-    """Settings of a guest among the parameters."""
+    """The base class for parameters that include a guest's settings."""
 
     @model_validator(mode="before")
     @classmethod
     def _no_unused(cls, given: dict[str, object]) -> dict[str, object]:
-        """Raise ``ParameterError`` for ``unusedN``. It is documented, but only the node may set it."""
+        """Raise ``ParameterError`` for ``unusedN``: the setting is documented, but only the node sets it."""
         if wrong := sorted(name for name in given if re.fullmatch(r"unused\d+", name)):
             why = "is set by the node; run 'qm disk rescan' to find volumes of the VM that are not attached"
             raise ParameterError(dict.fromkeys(wrong, why))
@@ -28,7 +28,7 @@ class _WithSettings(Parameters):
 
 
 class CreateBase(_WithSettings):
-    """A new guest."""
+    """The parameters for creating or restoring a guest."""
 
     node: NodeName
     vmid: Vmid
@@ -52,7 +52,7 @@ class CreateBase(_WithSettings):
 
 
 class ConfigBase(_WithSettings, GuestPath):
-    """Settings to change."""
+    """The parameters for changing a guest's configuration."""
 
     delete: str | None = Field(None, description="Settings to remove, separated by commas.")
     revert: str | None = Field(None, description="Pending changes to revert, separated by commas.")
@@ -75,4 +75,4 @@ else:
 
 CREATE_OWN = frozenset(field.alias or name for name, field in CreateBase.model_fields.items())
 CONFIG_OWN = frozenset(field.alias or name for name, field in ConfigBase.model_fields.items())
-"""The parameters that are no settings of the guest."""
+"""The names of the parameters that are not guest settings, such as ``digest``."""

@@ -59,7 +59,7 @@ class DescribeParameters(SnapshotPath):
 @method("GET", _BASE, permission=Privilege(_VM, "VM.Audit"), where=Where.NODE, protected=True,
         commands=(Command("qm listsnapshot", "vmid"),))  # fmt: skip
 async def listed(ctx: Context, p: GuestPath) -> list[tree.Row]:
-    """List all snapshots, and the guest's present state as the last."""
+    """List all snapshots. The last entry is the guest's current state."""
     manager = ctx.service(GuestManager)
     file = manager.registry.file(p.vmid)
     return tree.rows(manager.registry.config(p.vmid), file.digest, manager.running(p.vmid) is not None)

@@ -209,7 +209,7 @@ async def stop(ctx: Context, p: StopParameters) -> Work:
     commands=(Command("qm shutdown", "vmid"),),
 )  # fmt: skip
 async def shutdown(ctx: Context, p: ShutdownParameters) -> Work:
-    """Shutdown virtual machine: press the power button, wait, and stop it hard only if asked to."""
+    """Shut down the VM: press its power button and wait. With ``forceStop``, stop it after the timeout."""
     manager = ctx.service(GuestManager)
     _check_can_end(ctx, manager, p, "shutdown")
     wanted = Wanted("shutdown", p.vmid, ctx.identity.name, p.timeout)
@@ -309,7 +309,7 @@ async def resume(ctx: Context, p: ResumeParameters) -> Work:
 def _check_can_end(
     ctx: Context, manager: GuestManager, p: StopParameters | ShutdownParameters, command: str
 ) -> None:
-    """Raise ``KvorumError`` if a guest can't be ended, before the task begins."""
+    """Check that the guest can be stopped or shut down, before the task starts. Raises ``KvorumError``."""
     manager.check_known(p.vmid)
     if not p.without_quorum:
         manager.check_quorum_to_end(p.vmid, command)
@@ -326,7 +326,8 @@ def require_right_to_disk(
 ) -> None:
     """Check that the caller may save a guest's memory to this storage.
 
-    Raises ``PermissionDenied``, and ``ParameterError`` for a storage without the flag.
+    ``flag`` and ``place`` are the names of the parameters for ``to_disk`` and ``storage``. Raises
+    ``PermissionDenied``, and ``ParameterError`` if ``storage`` is given without ``to_disk``.
     """
     if not to_disk:
         if storage is not None:

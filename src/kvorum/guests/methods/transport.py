@@ -21,7 +21,7 @@ class Transport(TypedDict):
 
 
 def transport(ctx: Context, type: str | None = None, network: str | None = None) -> Transport:
-    """Returns the requested transport. The cluster's options replace missing values.
+    """Returns the requested transport. Missing values default to the cluster's options.
 
     Raises ``ParameterError`` for an invalid network, and ``GuestError`` for an invalid option of the cluster.
     """

@@ -1,8 +1,8 @@
 """Checks which files and volumes the caller may use as a guest's drives.
 
 A drive may use a volume of the guest itself, or an ISO image as a CD. A volume of another guest needs a
-privilege on that guest, or ``Datastore.Allocate`` on the storage. Some programs keep volumes under ids
-without a guest, and need the latter.
+privilege on that guest, or ``Datastore.Allocate`` on the storage. Some programs keep volumes under ids that
+no guest has; they need ``Datastore.Allocate``.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ from kvorum.guests.volumes.references import named
 from kvorum.interface import Context
 
 ATTACH, COPY = "VM.Config.Disk", "VM.Clone"
-"""The privilege on another guest that is needed to use its volume, and to copy it."""
+"""The privileges needed on another guest to attach its volume (``ATTACH``) or to copy it (``COPY``)."""
 
 
 def check_drive_rights(
     ctx: Context, vmid: int, settings: Mapping[str, str], present: GuestConfig | None
 ) -> None:
-    """Check the drives among these settings before they are created.
+    """Check that the caller may use the drives in these settings. Call this before creating them.
 
     ``present`` is the guest's configuration, or ``None`` for a new guest. Raises ``PermissionDenied``, and
     ``ParameterError`` for a volume that can't be a disk.
@@ -74,7 +74,7 @@ def _only_read(disk: Disk) -> bool:
 
 
 def _check_source(ctx: Context, vmid: int, key: str, volume: VolumeId) -> None:
-    """Check the source of a new disk's content."""
+    """Check that the caller may use a volume as ``import-from``."""
     if (kind := content(volume)) not in ("images", "import"):
         raise ParameterError(
             {key: f"import-from: '{volume}' is of the content '{kind}'; allowed: images, import"}
@@ -93,7 +93,7 @@ def check_volume(ctx: Context, vmid: int, volume: VolumeId, privilege: str) -> N
 
 
 def check_resized(ctx: Context, config: GuestConfig, key: str) -> None:
-    """Check the volume that is to grow. Raises ``PermissionDenied`` and ``GuestError``."""
+    """Check that the caller may resize a drive's volume. Raises ``PermissionDenied`` and ``GuestError``."""
     if (disk := config.disks.get(key)) is None:
         return
     if why := misuse(disk):
