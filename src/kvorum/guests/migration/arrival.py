@@ -1,8 +1,8 @@
-"""Finds out whether a guest has arrived on this node, from the store and from its QEMU.
+"""Uses the store and the guest's QEMU to find out whether a migrating guest has arrived on this node.
 
 The commit of a migration moves the configuration and removes its lock in one transaction. So if a
 configuration arrives with the lock, somebody else has moved it (an administrator or high availability), and
-it proves nothing: the source may still run the guest, and the memory may be incomplete.
+its arrival proves nothing: the source may still run the guest, and the memory may be incomplete.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from kvorum.guests.registry import config_path, lock_of
 from kvorum.store import Change, Store
 
 ARRIVE_S = 10.0
-"""How long QEMU may take to load the last memory after the source has sent everything."""
+"""How long QEMU may take to load the remaining memory after the source has sent everything."""
 LOOK_S = 0.05
 LOCK = "migrate"
 
@@ -28,21 +28,22 @@ class Ending(Enum):
     """What the store says about a guest that is migrating to this node."""
 
     COMMITTED = auto()
-    """One change has moved the configuration here and removed the lock, as only the source's commit does."""
+    """One transaction has moved the configuration here and removed the lock. Only the source does that."""
     UNLOCKED = auto()
-    """The configuration is here without the lock. It is not known whether the source has committed, or
-    somebody has moved the configuration and then removed the lock.
+    """The configuration is here without the lock.
+
+    Either the source has committed, or somebody has moved the configuration and then removed the lock.
     """
     MOVED = auto()
-    """Somebody else has moved the configuration here."""
+    """The configuration is here but still locked, so somebody other than the source has moved it."""
     GIVEN_UP = auto()
-    """The source or its next daemon has removed the lock."""
+    """The source has given up: it has removed the lock, possibly after a restart of its daemon."""
     GONE = auto()
     """The configuration is on a third node, or was removed."""
 
 
 def ending_of(store: Store, vmid: int) -> Ending | None:
-    """Returns what this node's configuration of the guest says. ``None`` if there is none."""
+    """Returns ``MOVED`` or ``UNLOCKED`` if this node has the guest's configuration, else ``None``."""
     here = store.read(config_path(store.node, vmid))
     if here is None:
         return None
@@ -79,7 +80,7 @@ async def decided(store: Store, vmid: int, source: str, *, locked: bool) -> Endi
 
 
 class _Move:
-    """The changes that moved a configuration and removed its lock."""
+    """Tracks which store changes moved a configuration and removed its lock."""
 
     def __init__(self, source: str, target: str) -> None:
         self._source = source
@@ -87,7 +88,7 @@ class _Move:
         self._left = self._unlocked = 0
 
     def note(self, change: Change) -> None:
-        """Take the next change of the store."""
+        """Record the next change of the store."""
         if change.path == self._source and change.file is None:
             self._left = change.version
         elif change.path == self._target and change.file and lock_of(change.file.text) != LOCK:
@@ -124,7 +125,7 @@ async def is_whole(guest: RunningGuest) -> bool:
 
 
 async def are_disks_whole(guest: RunningGuest) -> bool:
-    """Returns whether the copies of its disks are complete. The source sends memory only after that."""
+    """Returns whether the guest's disks were copied completely. The source sends memory only after that."""
     try:
         status = (await guest.monitor.execute("query-migrate")).get("status", "none")
     except GuestError:

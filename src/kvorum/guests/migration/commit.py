@@ -18,9 +18,10 @@ SETTLE_PAUSE_S = 1.0
 async def move_configuration(
     store: Store, vmid: int, version: int, target: str, moved: Write, *, who: str
 ) -> None:
-    """Move a guest's configuration to the target in one transaction, unless it has another version now.
+    """Move a guest's configuration to the target in one transaction, if it still has ``version``.
 
-    ``moved`` writes the target's configuration. Raises ``OutcomeUnknown`` if it may have happened.
+    ``moved`` writes the target's configuration. Raises ``OutcomeUnknown`` if it is unknown whether the move
+    has happened.
     """
     source = config_path(store.node, vmid)
     operations: list[Operation] = [Rename(source, config_path(target, vmid)), moved]
@@ -38,8 +39,8 @@ async def move_configuration(
 async def settle(manager: GuestManager, vmid: int, version: int, target: str) -> None:
     """Find out whether a commit with an unknown result has succeeded, and prevent it from succeeding later.
 
-    Returns if it has. Raises ``MigrationFailed`` if it has not and never will, and ``OutcomeUnknown`` if the
-    store can't tell yet.
+    Returns normally if the commit has succeeded. Raises ``MigrationFailed`` if it has not and never will, and
+    ``OutcomeUnknown`` if the store can't tell yet.
     """
     store = manager.store
     path = config_path(store.node, vmid)

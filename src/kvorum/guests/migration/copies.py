@@ -32,18 +32,19 @@ class Copies(ABC):
 
     @abstractmethod
     async def renew(self, vmid: int, target: str, log: TaskLog) -> Copy | None:
-        """Update the copy on a node. Returns ``None`` if the node has none, or if the update fails."""
+        """Update the copy on ``target``. Returns ``None`` if that node has none, or if the update fails."""
 
     @abstractmethod
     async def is_current(self, vmid: int, copy: Copy) -> bool:
         """Return whether the copy lacks only writes that QEMU has recorded.
 
-        The caller holds the guest, and no other operation has held it since the copy was renewed.
+        The caller has exclusive access to the guest. The result is false if another operation has changed the
+        disks since the copy was renewed, and QEMU has not recorded that.
         """
 
     @abstractmethod
     async def keep(self, config: GuestConfig, copy: Copy) -> None:
-        """Keep the disks of a guest that has moved to the copy. They become this node's copy.
+        """Keep the local disks of a guest that has migrated to the copy's node, as this node's copy.
 
-        Raises ``KvorumError``; then the disks may be removed.
+        Raises ``KvorumError``, in which case the caller may remove the disks.
         """

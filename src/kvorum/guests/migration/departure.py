@@ -1,7 +1,7 @@
-"""Ends the QEMU of a guest that has migrated to another node, while the migration's caller already goes on.
+"""Ends the source's QEMU in the background after a guest has migrated to another node.
 
-The guest runs at the target, so nobody needs to wait for this. If the daemon ends first, the next one does it
-(``recovery.recover_source``).
+The guest runs at the target, so nobody needs to wait for this. If the daemon exits first, it ends the QEMU
+after its restart (``recovery.recover_source``).
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ def end_soon(manager: GuestManager, vmid: int, target: str) -> None:
 
 
 async def until_gone(manager: GuestManager, vmid: int) -> None:
-    """Wait for the QEMU of a guest that has left this node and comes back, if it is just ending.
+    """If a guest migrates back while its old QEMU on this node is still exiting, wait for that QEMU.
 
-    Raises ``GuestError`` if it does not end.
+    Raises ``GuestError`` if QEMU does not exit.
     """
     guest = manager.running(vmid)
     if guest is not None and guest.end_reason:

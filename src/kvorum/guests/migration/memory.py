@@ -1,7 +1,7 @@
-"""Controls QEMU at the source of a migration: sends memory and disks while the guest runs, then switches.
+"""Controls the source's QEMU: sends memory and disks while the guest runs, then does the switchover.
 
 The behaviour is described in QEMU's docs/devel/migration and its QMP reference (QEMU 7.2 to 10). QEMU has no
-events for progress, so it is asked once per second while nothing else happens.
+events for progress, so it is polled once per second between events.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _FULL_RATE = 1 << 40
 _ENDED = frozenset({"completed", "failed", "cancelled"})
 
 Alive = Callable[[], None]
-"""Raises an error if there is no reason to continue."""
+"""A check that raises an error if the transfer must stop, for example because the target is offline."""
 
 
 class Memory:
@@ -40,14 +40,17 @@ class Memory:
         self._alive = alive
         self._stopped_at = 0.0
         self._end = "completed"
-        """The status of QEMU at which ``send`` ends."""
+        """The migration status at which ``send`` returns."""
         self.downtime_ms = 0
-        """The time from the guest's stop here until it runs at the target, as measured on this node."""
+        """The time from the guest's pause on this node until it runs at the target, as measured here."""
 
     async def set_up(
         self, *, channels: int, downtime_ms: int, rate_bytes_s: int, secure: bool = True, pauses: bool = True
     ) -> None:
-        """Set QEMU's parameters for the transfer. ``pauses`` says that ``finish`` sends the last part."""
+        """Set QEMU's parameters for the transfer.
+
+        With ``pauses``, QEMU waits before the switchover, and ``finish`` sends the last part of the memory.
+        """
         capabilities = {
             "events": True,
             "auto-converge": True,
@@ -58,7 +61,7 @@ class Memory:
         await self._monitor.execute("migrate-set-capabilities", {"capabilities": states})
         parameters: dict[str, object] = {
             "tls-creds": secret.OBJECT if secure else "",
-            "tls-hostname": "",  # that of the address
+            "tls-hostname": "",  # use the host of the migration URI
             "max-bandwidth": rate_bytes_s or _FULL_RATE,
             "downtime-limit": downtime_ms,
         }
@@ -70,8 +73,8 @@ class Memory:
     async def send(self, address: str, port: int) -> None:
         """Send memory while the guest runs, then pause the guest.
 
-        Also sends the last part, unless QEMU ``pauses`` before it. Then ``finish`` sends it. Raises
-        ``MigrationFailed`` if QEMU fails, or if there is no progress for 30 s.
+        Also sends the last part of the memory, unless ``set_up`` was called with ``pauses``; in that case,
+        ``finish`` sends it. Raises ``MigrationFailed`` if QEMU fails, or if there is no progress for 30 s.
         """
         monitor = self._monitor
         host = f"[{address}]" if ":" in address else address
@@ -93,7 +96,7 @@ class Memory:
                     raise MigrationFailed(await self._why(str(event.data["status"])))
 
     async def finish(self) -> None:
-        """Send the rest. Afterwards the target has the complete guest, and it is paused on both nodes."""
+        """Send the remaining memory. Afterwards the target has the whole guest, paused on both nodes."""
         async with self._monitor.listen("MIGRATION") as events:
             await self._monitor.execute("migrate-continue", {"state": "pre-switchover"})
             end = await events.until(_has_ended, SWITCH_DEADLINE_S)
@@ -101,7 +104,7 @@ class Memory:
             raise MigrationFailed(await self._why(str(end.data["status"])))
 
     def resumed(self) -> None:
-        """Record the end of the downtime, because the guest runs at the target."""
+        """Record the end of the downtime. Call this when the guest runs at the target."""
         self.downtime_ms = round((time.monotonic() - self._stopped_at) * 1000) if self._stopped_at else 0
 
     def standstill(self, ended_at: Sequence[tuple[Do, float]]) -> str:
@@ -171,7 +174,7 @@ def _job(key: str) -> str:
 
 
 def _drive(job: str) -> str:
-    """Returns the disk of a job."""
+    """Returns the key of the disk that a mirror job copies, such as ``scsi0``."""
     return job.removeprefix(_job(""))
 
 
@@ -203,7 +206,7 @@ async def mirror_disks(
     """
     keys = list(targets)
     if {_job(key) for key in keys} & (await block_nodes.present(monitor)).keys():
-        await give_up_disks(monitor, keys)  # an earlier copy ended only after it had been given up
+        await give_up_disks(monitor, keys)  # remove what a cancelled mirror job has left behind
     on = {key: await block_nodes.current(monitor, key) for key in keys}
     async with monitor.listen("BLOCK_JOB_READY", "BLOCK_JOB_COMPLETED") as events:
         for key, target in targets.items():
@@ -221,19 +224,19 @@ async def mirror_disks(
                 alive()
                 stall = _tell_disks(await monitor.execute("query-block-jobs"), log, stall)
                 continue
-            if event.name == "BLOCK_JOB_COMPLETED":  # BLOCK_JOB_ERROR comes before, without the reason
+            if event.name == "BLOCK_JOB_COMPLETED":  # BLOCK_JOB_ERROR comes first, but has no reason
                 drive, why = _drive(event.data["device"]), event.data.get("error", "I/O error")
                 raise MigrationFailed(f"copying {drive} failed: {why}")
             waiting.discard(event.data["device"])
     for key in keys:
         change = {"id": _job(key), "type": "mirror", "copy-mode": "write-blocking"}
-        with contextlib.suppress(QmpRefused):  # QEMU before 8.2 can't; the switch then waits for the rest
+        with contextlib.suppress(QmpRefused):  # needs QEMU 8.2; otherwise the switchover sends the rest
             await monitor.execute("block-job-change", change)
     log.line("all disks are in sync")
 
 
 async def finish_disks(monitor: Monitor, keys: Sequence[str]) -> None:
-    """Complete and end the copies while the guest is paused. Raises ``MigrationFailed``."""
+    """Complete and end the mirror jobs while the guest is paused. Raises ``MigrationFailed``."""
     waiting = {_job(key) for key in keys}
     async with monitor.listen("BLOCK_JOB_COMPLETED") as events:
         for key in keys:
@@ -251,7 +254,7 @@ async def finish_disks(monitor: Monitor, keys: Sequence[str]) -> None:
 
 
 async def open_copies(monitor: Monitor, targets: Mapping[str, Mapping[str, object]]) -> None:
-    """Connect to the disks that have a copy at the target, for ``send_changes``. Raises ``QmpError``."""
+    """Connect to the target's existing copies of the disks, for ``send_changes``. Raises ``QmpError``."""
     if {_job(key) for key in targets} & (await block_nodes.present(monitor)).keys():
         await give_up_disks(monitor, list(targets))
     for key, target in targets.items():
@@ -259,7 +262,9 @@ async def open_copies(monitor: Monitor, targets: Mapping[str, Mapping[str, objec
 
 
 async def send_changes(monitor: Monitor, keys: Collection[str], record: str) -> None:
-    """Send the blocks in each disk's bitmap ``record`` while the guest is paused. Keeps the bitmaps.
+    """Send the blocks marked in each disk's dirty bitmap ``record``, while the guest is paused.
+
+    Keeps the bitmaps.
 
     Raises ``MigrationFailed``.
     """
@@ -280,7 +285,7 @@ async def send_changes(monitor: Monitor, keys: Collection[str], record: str) -> 
 
 
 async def let_go_of_target(monitor: Monitor, keys: Sequence[str], *, memory: bool = False) -> None:
-    """Close the copies' connections, so that no write of the guest waits for a target that is gone.
+    """Close the NBD connections, so that no guest write waits for a target that is gone.
 
     With ``memory``, also ends the transfer of the memory. Call this before every other command: if anything
     waits for the target, a cancellation blocks QEMU's main loop.
@@ -289,16 +294,16 @@ async def let_go_of_target(monitor: Monitor, keys: Sequence[str], *, memory: boo
 
 
 async def give_up_disks(monitor: Monitor, keys: Sequence[str]) -> None:
-    """End the copies, even if they wait for a target that is gone.
+    """Cancel the block jobs that copy these disks, even if they wait for a target that is gone.
 
-    Raises ``QmpError`` if QEMU does not answer. The next migration ends any copy that is left.
+    Raises ``QmpError`` if QEMU does not answer. The next migration cancels any job that is left.
     """
     async with monitor.listen("BLOCK_JOB_COMPLETED", "BLOCK_JOB_CANCELLED") as events:
         await let_go_of_target(monitor, keys)
         jobs = {job["device"] for job in await monitor.execute("query-block-jobs")}
         waiting = {_job(key) for key in keys} & jobs
         for job in waiting:
-            with contextlib.suppress(QmpRefused):  # it has just ended
+            with contextlib.suppress(QmpRefused):  # the job has just ended
                 await monitor.execute("block-job-cancel", {"device": job, "force": True})
         with contextlib.suppress(QmpLate):
             while waiting:

@@ -23,7 +23,7 @@ def within(network: str, addresses: Iterable[str]) -> list[str]:
 
 
 def problem(network: str, addresses: Iterable[str], node: str) -> str:
-    """Returns why a node can't be reached in a network; empty if it has exactly one address there."""
+    """Returns why a node can't use a migration network; empty if the node has exactly one address in it."""
     found = within(network, addresses)
     if not found:
         return (

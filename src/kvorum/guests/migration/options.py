@@ -20,10 +20,10 @@ class MigrationOptions:
     secure: bool = True
     """Whether the memory is encrypted by TLS."""
     network: str = ""
-    """The network (CIDR) in which the target is reached; empty for its address in the cluster."""
+    """The migration network (CIDR); empty to use the target's cluster address."""
     who: str = ""
 
     def storage(self, here: str) -> str:
-        """Returns the target's storage for one of this node."""
+        """Returns the target's storage for the local storage ``here``."""
         wanted = self.storages or {}
         return wanted.get(here, wanted.get("*", here))

@@ -25,11 +25,11 @@ from kvorum.storage import Storages
 SIZE_DEADLINE_S = 60.0
 MOST_NAMED = 3
 MULTIFD_FROM_MIB = 8192
-"""With less memory, the transfer ends before more channels help."""
+"""The memory size from which multifd is used. Smaller transfers end before more channels would help."""
 
 
 class Outgoing:
-    """One guest that is to be migrated."""
+    """Checks one guest before its migration, and describes it to the target."""
 
     def __init__(self, manager: GuestManager, storages: Storages, options: MigrationOptions) -> None:
         self._manager = manager
@@ -135,13 +135,13 @@ class Outgoing:
         return found
 
     def _goes_over(self, volume: VolumeId, disk: Disk) -> bool:
-        """Returns whether the target needs its own volume, because it can't use this one. CDs don't count."""
+        """Returns whether a volume must be copied because the target can't use it. CDs are never copied."""
         capabilities = self._storages.of(volume).capabilities
         seen = capabilities.shared and self._options.storage(volume.storage) == volume.storage
         return not seen and (not disk.is_cdrom or is_cloudinit(disk))
 
     def _is_copied(self, each: Named) -> bool:
-        """Returns whether the target needs a copy of a volume. For snapshots, none can be made."""
+        """Returns whether the target needs a copy of a volume. (A snapshot's volume can't be copied.)"""
         if is_cloudinit(each.disk):
             return False
         if each.snapshot:
@@ -154,7 +154,7 @@ class Outgoing:
         return [volume for volume in there if owner(volume) == self._options.vmid]
 
     async def measured(self, request: Request) -> Request:
-        """Returns the request with the measured sizes of the copied disks, as configured ones may be old."""
+        """Returns the request with the actual sizes of the copied disks; the configured ones may be stale."""
         disks = []
         for disk in request.disks:
             if not disk.shared:

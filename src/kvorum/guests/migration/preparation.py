@@ -106,7 +106,7 @@ class Preparation:
         name = volume.name.rpartition("/")[2]
         format = disk.format if disk.format in kind.capabilities.formats else None
         try:
-            # The copy of a base becomes a base only when it is complete, with a number that no base has.
+            # The copy of a base volume gets a new, unused number, and is named base-… only when complete.
             same = name if format == disk.format and not name.startswith("base-") else None
             return await kind.allocate(vmid, disk.size, format, same, reserving)
         except StorageError:
@@ -118,7 +118,7 @@ class Preparation:
         volumes = {key: str(volume) for key, volume in session.volumes.items()}
         config = moved_config(request.vmid, request.config, volumes)
         template = config.template
-        if template:  # its QEMU only serves the disks, which become bases when they are complete
+        if template:  # QEMU only serves the disks; they become base volumes when they are complete
             config = config.edit({}, frozenset({"template"}))
             volumes = {key: str(self._storages.of(v).based(v)) for key, v in session.volumes.items()}
         starter = self._manager.starter
@@ -170,7 +170,7 @@ class Preparation:
         return Answer(address=address, memory_port=ports[0], disk_port=disk_port, volumes=volumes)
 
     async def _open_beside(self, guest: RunningGuest, key: str, disk: Disk) -> None:
-        """Have QEMU open a volume that is no drive of the guest, so that it can be filled."""
+        """Have QEMU open an unused volume of the guest, so that the source can write to it over NBD."""
         drive = await self._manager.starter.drive(guest.vmid, key, disk)
         assert drive is not None
         await self._manager.starter.add_drive(guest, key, disk, drive)
@@ -202,7 +202,7 @@ class Preparation:
     def _address(self, request: Request) -> str:
         if request.network:
             found = network.within(request.network, network.own_addresses())
-            if len(found) != 1:  # it had one when this was checked
+            if len(found) != 1:  # the node had exactly one when the request was checked
                 raise GuestError(network.problem(request.network, found, self._manager.store.node))
             return found[0]
         store = self._manager.store

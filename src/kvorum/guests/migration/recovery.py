@@ -25,9 +25,9 @@ _UNDER_WAY = frozenset({"setup", "active", "pre-switchover", "device", "cancelli
 async def recover_stopped(manager: GuestManager) -> None:
     """Unlock stopped guests whose migration from this node was interrupted.
 
-    Either their disks were being copied, or their QEMU ended together with the node. If a commit is still
-    under way, the store accepts only one of the commit and the unlocking. A waiting target takes the missing
-    lock as the end of the migration.
+    Either the migration was offline, or the guest's QEMU ended when the node went down. If a commit is still
+    under way, the store accepts either the commit or the unlock, never both. A waiting target sees that the
+    lock is gone and ends its side of the migration.
     """
     store, registry = manager.store, manager.registry
     async for membership in store.watch_membership():
@@ -57,8 +57,8 @@ async def recover_stopped(manager: GuestManager) -> None:
 async def recover_source(manager: GuestManager, guest: RunningGuest) -> None:
     """Clean up after the interrupted migration of a running guest.
 
-    If all its memory was sent, the target may be running the guest. Then it is resumed here only if the store
-    has no commit, and a transaction has ruled out a later one.
+    If all its memory was sent, the target may be running the guest. In that case, the guest is resumed here
+    only if the store has no commit and a transaction has ruled out a later one.
     """
     vmid, registry = guest.vmid, manager.registry
     owner, file = registry.owner(vmid), registry.found(vmid)

@@ -27,12 +27,12 @@ class DiskRequest(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Request(msgspec.Struct, frozen=True, kw_only=True):
-    """The request to accept a guest."""
+    """The source's request that the target accept a guest."""
 
     vmid: int
     source: str
     token: str
-    """Identifies this migration. Later calls must contain it."""
+    """The token that identifies this migration. The source's later calls must include it."""
     config: str
     """The text of the configuration at the source."""
     online: bool
@@ -50,7 +50,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     secure: bool = True
     """Whether the memory is encrypted by TLS. Disks always are, because this costs little."""
     network: str = ""
-    """The network (CIDR) in which the target listens; empty for its address in the cluster."""
+    """The network (CIDR) in which the target listens; empty to use its cluster address."""
     channels: int = 0
     """The number of additional channels for the memory (multifd)."""
     copies: dict[str, str] = {}
@@ -58,9 +58,9 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def with_what_waits(config: GuestConfig) -> GuestConfig:
-    """Add volumes that only pending changes name to the configuration for the target, as ``unused``.
+    """Returns the configuration for the target, with volumes of pending changes added as ``unusedN``.
 
-    So they are copied too, even by a target with an older version that does not look at pending changes.
+    This way the volumes are copied even if the target runs an older version that ignores pending changes.
     """
     there = {disk.file for disk in (*config.disks.values(), *config.unused.values())}
     for each in named(config):
@@ -92,12 +92,12 @@ def copied(request: Request) -> list[str]:
 
 
 def plugged(request: Request) -> list[str]:
-    """Returns the keys of ``copied`` that the guest's QEMU has open, which excludes unused volumes."""
+    """Returns the keys of the copied drives that the guest's QEMU has open: all except ``unusedN``."""
     return [key for key in copied(request) if not key.startswith("unused")]
 
 
 def beside(request: Request) -> list[str]:
-    """Returns the keys of ``copied`` that the guest's QEMU does not have open."""
+    """Returns the keys of the copied ``unusedN`` volumes, which the guest's QEMU does not have open."""
     return [key for key in copied(request) if key.startswith("unused")]
 
 
@@ -136,7 +136,7 @@ class TargetFacts(msgspec.Struct, frozen=True, kw_only=True):
     addresses: Collection[str] = ()
     """The target's addresses in all its networks."""
     has_spice: bool = True
-    """Whether its QEMU supports SPICE."""
+    """Whether the target's QEMU supports SPICE."""
 
 
 def problems(request: Request, facts: TargetFacts) -> list[str]:

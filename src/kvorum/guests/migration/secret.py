@@ -1,7 +1,7 @@
 """Manages the TLS key of one migration. The source creates it, and both QEMUs use it.
 
-QEMU reads it from a directory (``tls-creds-psk``, file ``keys.psk``) that only the guest's uid can access. It
-is removed after the migration.
+QEMU reads the key from a directory (``tls-creds-psk``, file ``keys.psk``) that only the guest's uid can
+access. The directory is removed after the migration.
 """
 
 from __future__ import annotations
@@ -18,7 +18,10 @@ from kvorum.guests.qemu.qmp import Monitor
 
 OBJECT = "migration-tls"
 CIPHERS = "NORMAL:-CHACHA20-POLY1305"
-"""GnuTLS prefers ChaCha20 to AES-128 for pre-shared keys, but processors have instructions for AES."""
+"""The GnuTLS priority string. It disables ChaCha20, because processors have instructions for AES.
+
+By default, GnuTLS prefers ChaCha20 to AES-128 for pre-shared keys.
+"""
 _USER = "qemu"
 _GROUP = """\
 -----BEGIN DH PARAMETERS-----
@@ -70,7 +73,7 @@ async def add(monitor: Monitor, path: Path, endpoint: str) -> None:
     wanted = {**credentials, "priority": CIPHERS, **user}
     try:
         await monitor.execute("object-add", wanted)
-    except QmpRefused:  # those of an earlier migration may still be there
+    except QmpRefused:  # the credentials of an earlier migration may still exist
         await forget(monitor)
         await monitor.execute("object-add", wanted)
 

@@ -5,8 +5,8 @@ the version that the source has locked. ``step`` keeps these invariants after ev
 
 1. The target resumes the guest only after the commit is acknowledged.
 2. The source resumes the guest only if the commit has certainly not happened and never will.
-3. If the result of the commit is unknown, it is found out first, however long that takes: another transaction
-   competes for the same version.
+3. If the result of the commit is unknown, the source first determines it, however long that takes. It sends a
+   second transaction that competes for the same version.
 4. After the commit, nothing is undone, because the guest belongs to the target.
 """
 
@@ -48,7 +48,7 @@ class Outcome(enum.Enum):
     FAILED = "failed"
     """The step did not happen, or its undo step reverts it."""
     UNKNOWN = "unknown"
-    """It may have happened. Only a commit can end like this."""
+    """The step may have happened. Only ``COMMIT`` and ``SETTLE`` can end like this."""
 
 
 _UNDO: dict[Do, tuple[Do, ...]] = {
@@ -80,8 +80,9 @@ class State:
 def begin(*, online: bool, local_disks: bool) -> State:
     """Returns the initial state, with the steps of one migration.
 
-    With local disks, QEMU waits before it sends the last of the memory, because the last changes of the disks
-    come first. It also has to end before they are removed. Otherwise, it ends later (``departure``).
+    With local disks, QEMU waits before it sends the last of the memory, because the last disk changes must be
+    sent first. The source's QEMU must also exit before the local disks are removed. Without local disks, it
+    exits in the background after the migration (``departure``).
     """
     steps: list[Do] = [Do.CHECK, Do.LOCK]
     if online:

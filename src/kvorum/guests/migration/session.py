@@ -17,7 +17,7 @@ from kvorum.guests.qemu.nic.announce import Announcer
 Arriving: TypeAlias = tuple[Request, dict[str, str]]
 """The record on disk: the request without its key, and the volumes created here, by the keys of their disks.
 
-A later version must read it.
+Later versions of Kvorum must be able to read this format.
 """
 
 
@@ -37,6 +37,6 @@ class Session:
     resuming: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def remember(self) -> None:
-        """Record what has been created, so that it is removed even after a reboot. Blocks."""
+        """Record the created volumes on disk, so that they can be removed even after a reboot. Blocks."""
         request = msgspec.structs.replace(self.request, key="")
         self.intent.write((request, {key: str(volume) for key, volume in self.volumes.items()}))

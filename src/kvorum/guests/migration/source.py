@@ -2,8 +2,8 @@
 
 ``target_node`` calls the target, ``memory`` controls QEMU, and ``commit`` moves the configuration.
 
-If the user cancels a migration, it is undone as after a failure. But while the guest is paused, the
-cancellation waits for the next decision, which takes some milliseconds.
+If the user cancels a migration, it is undone as after a failure. The steps during which the guest is paused
+are not interrupted, though; they take only milliseconds.
 """
 
 from __future__ import annotations
@@ -88,7 +88,7 @@ class Migration:
         """The text of the locked configuration. ``Request.config`` may differ from it."""
         self._answer: Answer | None = None
         self._known: Copy | None = None
-        """The copies of the disks that the target already has."""
+        """The replicated copies of the disks on the target, if there are any."""
         self._under_way: VolumeOperation | None = None
         self._memory: Memory | None = None
         self._ended_at: list[tuple[Do, float]] = []
@@ -225,7 +225,7 @@ class Migration:
             await send_changes(guest.monitor, self._request.copies, self._known.record)
 
     async def _prepare(self) -> None:
-        """Prepare the target, and this node's QEMU meanwhile. The target checks the request first."""
+        """Prepare the target and this node's QEMU in parallel. The target checks the request first."""
         own = asyncio.create_task(self._set_up())
         try:
             raw = await self._target.call("prepare", {"request": msgspec.json.encode(self._request).decode()})
@@ -267,7 +267,7 @@ class Migration:
                 self._forget_key()
 
     async def check(self) -> None:
-        """Check everything on this node. Changes nothing. Raises ``GuestError``."""
+        """Check the migration's preconditions on this node. Changes nothing. Raises ``GuestError``."""
         store, options = self._manager.store, self._options
         self._manager.check_quorum()
         config = self._manager.registry.config(options.vmid)
@@ -371,7 +371,7 @@ class Migration:
             await self._s.storages.of(volume).free(volume)
 
     def _sent_to(self) -> list[str]:
-        """Returns the disks that the guest's QEMU may have open at the target."""
+        """Returns the keys of the disks for which the guest's QEMU may have a connection to the target."""
         return [*plugged(self._request), *self._request.copies]
 
     def _need(self) -> tuple[RunningGuest, Answer]:

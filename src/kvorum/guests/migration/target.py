@@ -1,9 +1,9 @@
-"""Accepts migrating guests at the target, and decides whether they run here or are given up.
+"""Accepts migrating guests at the target, and decides whether to resume or discard each one.
 
-The store decides (``arrival``). Once it has the source's commit, the guest runs here, and the source's own
-message only waits for that. If the source is lost and the guest still belongs to it, everything created here
-is removed. A guest that belongs to this node but whose memory is incomplete is never resumed:
-its QEMU is ended, its disks are kept, and it boots again.
+The decision follows the store (see ``arrival``). As soon as the store shows the source's commit, the guest is
+resumed here; if the source's ``resume`` call comes later, it only waits for the result. If the source gives
+up and keeps the guest, everything created here is removed. A guest that belongs to this node but whose memory
+is incomplete is never resumed: its QEMU is ended, its disks are kept, and it boots again.
 """
 
 from __future__ import annotations
@@ -40,9 +40,9 @@ log = logging.getLogger(__name__)
 STORE_GRACE_S = 0.5
 """How long to wait for the source's message if the store does not show who has moved the configuration."""
 ORPHAN_S = 180.0
-"""The interval for checking a waiting QEMU, longer than a commit takes.
+"""The interval between checks of a QEMU that waits for a guest. It is longer than a commit takes.
 
-If its source is silent at two checks in a row, QEMU is ended.
+The QEMU is ended if two checks in a row find that it has lost its source.
 """
 
 
@@ -60,7 +60,7 @@ class Incoming:
         self._intents = IntentLog(state / "incoming", tuple[Request, dict[str, str]])
         self._sessions: dict[int, Session] = {}
         self._arrived: dict[int, str] = {}
-        """The tokens of the last migrations that have ended here, by guest. Their sources may still ask."""
+        """The token of each guest's last completed migration. Its source may still call ``resume``."""
         self._closing: set[asyncio.Task[None]] = set()
 
     async def check(self, request: Request) -> list[str]:
@@ -69,7 +69,7 @@ class Incoming:
         return await self._preparation.check(request, on_its_way=request.vmid in self._sessions)
 
     async def prepare(self, request: Request) -> Answer:
-        """Create the disks, and start a QEMU that waits. After an error, nothing is left.
+        """Create the disks, and start a QEMU that waits. On an error, removes both again.
 
         Raises ``GuestError`` with all reasons why the guest can't migrate to this node.
         """
@@ -123,7 +123,7 @@ class Incoming:
             await guest.stop("its migration is unknown")
 
     async def close(self) -> None:
-        """Complete the migrations of arrived guests. Open sessions are left to the next daemon."""
+        """Finish the clean-up for guests that have arrived. Open sessions are recovered after a restart."""
         await asyncio.gather(*self._closing, return_exceptions=True)
         tasks = [s.watcher for s in self._sessions.values() if s.watcher]
         for task in tasks:
@@ -144,9 +144,9 @@ class Incoming:
         return session
 
     async def _let_run(self, session: Session, *, sent: bool) -> bool:
-        """Resume the guest after the commit. Returns whether this call did it; others wait for the first.
+        """Resume the guest after the commit. Returns ``False`` if another call has already resumed it.
 
-        ``sent`` says that the source has certainly sent all memory.
+        Concurrent calls wait for the first. ``sent`` says that the source has certainly sent all memory.
         """
         async with session.resuming:
             if session.resumed:
@@ -167,11 +167,11 @@ class Incoming:
             raise Incomplete(f"VM {guest.vmid}: its memory was not transferred completely")
         session.announcer.announce()
         if session.volumes:
-            with contextlib.suppress(QmpError):  # an earlier attempt has stopped it
+            with contextlib.suppress(QmpError):  # an earlier attempt may have stopped the server
                 await guest.monitor.execute("nbd-server-stop")
         if session.request.running:
             with contextlib.suppress(QmpError):  # the status below tells whether QEMU has ended
-                await guest.resume()  # QEMU does this once it has loaded the memory
+                await guest.resume()  # takes effect once QEMU has loaded the memory
         if not await arrival.is_whole(guest):
             raise Incomplete(f"VM {guest.vmid}: its memory was not transferred completely")
         if session.request.running and guest.status != "running":
@@ -181,10 +181,10 @@ class Incoming:
         )
 
     async def _close(self, session: Session) -> None:
-        """Clean up after the guest has arrived. Its next operation here, as a migration, waits for that."""
+        """Clean up after the guest has arrived. Its next operation, such as a migration, waits for this."""
         vmid = session.request.vmid
         async with contextlib.AsyncExitStack() as held:
-            with contextlib.suppress(GuestLocked):  # a long operation has begun before; it needs no clean-up
+            with contextlib.suppress(GuestLocked):  # a long operation began first; clean up without the lock
                 await held.enter_async_context(self._manager.exclusive(vmid, "complete its migration"))
             await self._clean_up(session)
         if session.guest is not None and session.request.online:
@@ -221,7 +221,7 @@ class Incoming:
     async def _resume_by_store(self, session: Session, *, sent: bool) -> None:
         """Resume the guest because the store says that it is ours. Raises ``KvorumError``."""
         file = self._manager.registry.file(session.request.vmid)
-        # All changes have one order. So once this is acknowledged, the move before it is acknowledged too.
+        # The store orders all changes. Once this transaction is acknowledged, so is the earlier move.
         await self._manager.store.transact((), [Expect(file.path, file.version)], who="root@pam")
         await self._resume(session, sent=sent)
 
@@ -230,7 +230,7 @@ class Incoming:
         session.watcher = asyncio.create_task(waiting, name=f"incoming {session.request.vmid}")
 
     async def _watch(self, session: Session, locked: bool) -> None:
-        """End the session as the store says, unless the source does so first.
+        """Wait for the outcome in the store and end the session, unless the source ends it first.
 
         Retries after errors, every minute.
         """
@@ -363,7 +363,7 @@ class Incoming:
                 await self._manager.end(session.guest.vmid, "its migration was cancelled")
         for key, volume in session.volumes.items():
             if key in session.request.copies:
-                continue  # it existed before, and the next replication updates it
+                continue  # the copy existed before, and the next replication updates it
             if source_has_it:
                 with contextlib.suppress(KvorumError):
                     await self._storages.of(volume).free(volume)
