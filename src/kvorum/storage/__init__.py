@@ -1,6 +1,6 @@
 """Storages and their volumes: storage.cfg, the kinds of storage, and disk images.
 
-Names are loaded when they are first used: the HA manager needs few of them.
+The exported names are imported on first use, because the HA manager needs only a few of them.
 """
 
 from typing import TYPE_CHECKING

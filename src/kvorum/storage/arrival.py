@@ -1,8 +1,8 @@
 """Receives files for a storage from uploads and downloads.
 
-A file is written under a hidden name beside its destination, and its checksum is calculated at the same time.
-It gets its final name when it is complete. Until then, it is recorded as half-made. Hidden files without a
-record are removed after a day, when the next file arrives.
+A file is written under a hidden name beside its destination, and its checksum is calculated along the way.
+The file gets its final name when it is complete. Until then, ``HalfMade`` has a record of it. Hidden files
+older than a day are removed when the next file arrives, even if they have no record.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ _NAMES = {
 
 
 def file_name(content: str, given: str) -> str:
-    """Returns the name for a received file: its last part, with ``_`` for special characters.
+    """Returns the name for a received file: the base name of ``given``, with ``_`` for special characters.
 
     Raises ``ParameterError`` if the result is not valid for this type of content.
     """
@@ -79,7 +79,7 @@ def place(kind: StorageKind, content: str, given: str) -> tuple[VolumeId, Path]:
 
 
 class Access(Protocol):
-    """Runs a blocking function of a module. See ``StorageKind.access``."""
+    """Runs a blocking module-level function. See ``StorageKind.access``."""
 
     def __call__(self, function: Callable[..., T], /, *arguments: Any) -> Coroutine[Any, Any, T]: ...
 
@@ -103,7 +103,7 @@ class Arrival:
         self._access = access
 
     async def take(self, chunks: AsyncIterator[bytes]) -> int:
-        """Write the data to disk and return its length in bytes. On any error, nothing is left.
+        """Write the data to disk and return its length in bytes. On any error, removes the file.
 
         Raises ``NoSpace``, ``StorageError``, and whatever ``chunks`` raises.
         """
@@ -125,7 +125,7 @@ class Arrival:
         return length
 
     async def settle(self, checksum: str = "", replace: bool = False) -> None:
-        """Give the file its final name. On any error, nothing is left.
+        """Give the file its final name. On any error, removes the file.
 
         Raises ``StorageError`` if the checksum differs, or if the name is in use and ``replace`` is not set.
         """
@@ -173,7 +173,7 @@ class Arrival:
 
 
 def _prepare(path: Path) -> None:
-    """Create the folder, and remove forgotten files from it."""
+    """Create the folder, and remove partial files older than a day from it."""
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         for old in path.parent.glob(f"{_PREFIX}*"):
@@ -214,13 +214,13 @@ def _rename(beside: Path, path: Path, replace: bool) -> None:
 
 
 def _rename_if_free(beside: Path, path: Path) -> None:
-    """Rename a file. Raises ``FileExistsError``."""
+    """Rename a file without replacing an existing one. Raises ``FileExistsError``."""
     try:
         path.hardlink_to(beside)
     except OSError as error:
         if error.errno not in (errno.EPERM, errno.EOPNOTSUPP, errno.EMLINK):
             raise
-        # Some SMB servers have no hard links. There, a file that appears right now is replaced.
+        # Some SMB servers have no hard links. On those, a file created right after this check is replaced.
         if path.exists():
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path)) from None
         beside.replace(path)

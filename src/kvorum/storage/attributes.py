@@ -1,6 +1,7 @@
-"""The attributes of a backup: notes in ``FILE.notes``, and protection by an empty ``FILE.protected``.
+"""Stores the attributes of a backup in files beside it.
 
-``FILE.verified`` has the result of its last restore test.
+``FILE.notes`` has the notes, an empty ``FILE.protected`` protects the backup, and ``FILE.verified`` has the
+result of its last restore test.
 """
 
 from __future__ import annotations
@@ -67,7 +68,7 @@ def verify(path: Path, volume: VolumeId, verification: Verification) -> None:
 
 
 def forget(path: Path, volume: VolumeId) -> None:
-    """Remove what belongs to a backup before a backup is removed.
+    """Remove a backup's notes, test result and log. Call this before removing the backup itself.
 
     Raises ``StorageError`` if the backup is protected.
     """

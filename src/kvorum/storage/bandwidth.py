@@ -27,7 +27,7 @@ class UsedStorage:
     bwlimit: str
     """The storage's own setting, or ""."""
     exceeds: bool
-    """Whether the user may exceed its limit."""
+    """Whether the user may exceed this storage's limit."""
 
 
 def check(text: str) -> None:

@@ -2,7 +2,7 @@
 
 The volume ``100/vm-100-disk-0.raw`` is the file ``images/100/vm-100-disk-0/disk.raw``. Its snapshots are the
 read-only subvolumes ``images/100/vm-100-disk-0@NAME``. A clone shares its data with its base but does not
-depend on it, so both can be removed. Everything else works like in a directory.
+depend on it, so either can be removed first. Everything else works like in a directory.
 """
 
 from __future__ import annotations
@@ -176,7 +176,7 @@ class BtrfsStorage(DirectoryStorage):
         return super().path(volume).with_suffix("")
 
     async def _call(self, volume: VolumeId, calling: Callable[[], None]) -> None:
-        """Run a system call on a disk to its end, even if the caller is cancelled.
+        """Run a system call on a disk. The call completes even if the caller is cancelled.
 
         Raises ``StorageError``.
         """
@@ -200,7 +200,7 @@ def _snapshots(top: Path) -> list[Path]:
 
 
 def _coming(top: Path) -> Path:
-    """Returns the path of the new disk in a rollback, which then holds the old one until that is removed."""
+    """Returns the temporary path for a rollback. It holds the new disk, and after the swap the old one."""
     return top.with_name(f".{top.name}.rollback")
 
 
@@ -216,7 +216,7 @@ def _roll_back(top: Path, snapshot: Path) -> None:
 
 
 def _remove(top: Path) -> bool:
-    """Remove a disk. The disk itself is last, so that an interrupted removal can be repeated."""
+    """Remove a disk's snapshots and then the disk, so that an interrupted removal can be repeated."""
     there = False
     try:
         for each in (_coming(top), *_snapshots(top), top):

@@ -29,14 +29,14 @@ OTHER_BOOLEANS = (
     "fuse", "krbd", "nowritecache", "saferemove", "skip-cert-verification", "snapshot-as-volume-chain",
     "tagged_only",
 )  # fmt: skip
-"""The booleans of kinds that are not supported, and those without effect."""
+"""The boolean settings that have no effect here, including those of unsupported kinds."""
 NUMBERS = ("max-protected-backups", "maxfiles", "port", "saferemove-stepsize")
 _WITHOUT_EFFECT = {
     "max-protected-backups": "the number of protected backups is not limited",
     "maxfiles": "write 'prune-backups keep-last=N' instead",
     "snapshot-as-volume-chain": "snapshots are stored inside the image",
 }
-"""Settings from other products that are ignored, with what applies or helps instead."""
+"""Settings from other products that are ignored, each with a hint for the administrator."""
 _FORMS: Mapping[str, tuple[Callable[[str], object], str]] = {
     **dict.fromkeys(BOOLEANS, (flag, "1, 0, or only the key, which means 1")),
     "bwlimit": (
@@ -44,8 +44,7 @@ _FORMS: Mapping[str, tuple[Callable[[str], object], str]] = {
         f"numbers of KiB/s such as clone=1000, for {', '.join(bandwidth.OPERATIONS)}",
     ),
 }
-"""The formats of settings that every kind shares: a function that parses the value, and the
-allowed values."""
+"""For each setting that all kinds check alike: its parser, and a description of the allowed values."""
 
 
 _TYPES = frozenset(KINDS) | {
@@ -64,8 +63,10 @@ _KEYS = frozenset({
     "skip-cert-verification", "smbversion", "snapshot-as-volume-chain", "sparse", "subdir",
     "tagged_only", "target", "thinpool", "username", "vgname", "zfs-base-path",
 })  # fmt: skip
-"""The settings of all these kinds (`POST /storage`). A line that begins with one of them does
-not begin a storage."""
+"""The setting names of all these kinds (`POST /storage`).
+
+A line that begins with one of these names is never read as a section header.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +75,7 @@ class StorageConfig:
 
     entries: tuple[StorageEntry, ...]
     file: SectionFile = field(default=SectionFile(), compare=False, repr=False)
-    """The file that was read, with later edits."""
+    """The parsed file, including the edits made since it was read."""
     problems: tuple[str, ...] = field(default=(), compare=False)
     """All errors, each as a sentence."""
 

@@ -1,4 +1,4 @@
-"""Copies small raw volumes as their snapshots, to files such as ``vm-100-disk-1.raw@NAME``.
+"""Takes snapshots of small raw volumes by copying them to files such as ``vm-100-disk-1.raw@NAME``.
 
 Raw images do not support snapshots, but swtpm needs a raw file for the TPM's state. That file has only 4 MiB.
 All functions block.
@@ -37,7 +37,7 @@ def copy_of(path: Path, name: str) -> Path:
 
 
 def take(path: Path, name: str) -> None:
-    """Copies a volume. Nothing may write to it meanwhile."""
+    """Takes a snapshot by copying the volume. Nothing may write to the volume meanwhile."""
     coming = copy_of(path, f"{name}~")
     _copy(path, coming)
     coming.rename(copy_of(path, name))
@@ -45,7 +45,7 @@ def take(path: Path, name: str) -> None:
 
 
 def roll_back(path: Path, name: str) -> None:
-    """Copies a snapshot back into the volume, which keeps its owner. Can be repeated."""
+    """Copies a snapshot back into the volume. The volume's file keeps its owner. Can be repeated."""
     _copy(copy_of(path, name), path)
 
 

@@ -1,7 +1,7 @@
 """Operations on the datasets of disks in a ZFS pool. Each can be repeated after an interruption.
 
-A dataset with a file is mounted. It must be unmounted while it is renamed or rolled back. All functions
-block.
+A dataset that holds its disk as a file is mounted, and must be unmounted for a rename or a rollback. All
+functions block.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ READING = "reading-"
 _MOUNTING = threading.Lock()
 """Held while a dataset is unmounted for a moment, so that no activation mounts it."""
 _BEING_READ: set[str] = set()
-"""The datasets with which this daemon is reading snapshots. Others are left from an earlier daemon."""
+"""The temporary datasets that this process is using. Any others are leftovers from before a restart."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +32,7 @@ class Datasets:
 
     pool: str
     mounted: bool
-    """Whether they are file systems, and not volumes."""
+    """Whether the datasets are file systems rather than zvols."""
 
     def mount_all(self, is_disk: Callable[[str], bool]) -> None:
         """Mount the datasets that a killed daemon left unmounted during a rename or a rollback."""
@@ -81,9 +81,9 @@ class Datasets:
             zfs.run("snapshot", f"{base}@{BASE}")
 
     def destroy(self, dataset: str) -> bool:
-        """Destroy a disk or snapshot, and temporary datasets of an earlier daemon.
+        """Destroy a disk or snapshot, and any temporary clones of it that are left from before a restart.
 
-        Returns whether it existed.
+        Returns whether the disk or snapshot existed.
         """
         for name, told in zfs.properties(("origin",), self.pool, below=True).items():
             last = name.rpartition("/")[2]
@@ -122,5 +122,5 @@ def end_reading(pool: str, name: str) -> None:
 
 
 def _is_of(origin: str, dataset: str) -> bool:
-    """Returns whether a snapshot is this one, or one of this dataset."""
+    """Returns whether the snapshot ``origin`` is ``dataset`` itself or a snapshot of ``dataset``."""
     return dataset in (origin, origin.partition("@")[0])

@@ -1,7 +1,7 @@
 """Decides whether QEMU can use a file without the host's page cache (O_DIRECT).
 
-A copy is then on disk as soon as it is finished, and needs less work, since the data is not copied to the
-cache and flushed later.
+With O_DIRECT, a copy is on disk as soon as it is finished. It also takes less work, because the data is not
+first copied to the cache and flushed later.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def takes_direct_io(path: Path, format: str) -> bool:
 
 
 def guests_take_direct_io(path: Path, format: str) -> bool:
-    """Returns the same for the drive of a guest. Blocks.
+    """Returns whether QEMU can use a file with O_DIRECT as a guest's drive. Blocks.
 
     btrfs is excluded if it uses checksums. A guest may change data while it is being written; then the
     checksum does not match, and the data can't be read again.

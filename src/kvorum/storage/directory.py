@@ -125,7 +125,7 @@ class DirectoryStorage(DiskStorage):
             ) from error
 
     def _make_folders(self) -> None:
-        """Create the folders into which people copy files.
+        """Create the folders for ISO images, backups and other content that users may copy in by hand.
 
         The folders of disks are created with the first disk.
         """
@@ -212,7 +212,7 @@ class DirectoryStorage(DiskStorage):
         return frozenset(snapshot.name for snapshot in info.snapshots)
 
     def _copies(self, volume: VolumeId) -> bool:
-        """Returns whether the storage copies a volume for its snapshots."""
+        """Returns whether snapshots of a volume are made by copying its file."""
         return self.format(volume) in self.capabilities.copied_snapshots
 
     def parent(self, volume: VolumeId) -> VolumeId | None:
@@ -229,7 +229,7 @@ class DirectoryStorage(DiskStorage):
         base = self.based(volume)
         if base != volume:
             await asyncio.shield(asyncio.to_thread(disk_files.rename, self.path(volume), self.path(base)))
-        # Each guest on top of it has its own uid and must be able to read it. Nobody writes to it again.
+        # Each linked clone runs with its own uid and must be able to read the base. Nobody writes to it.
         await asyncio.to_thread(self.path(base).chmod, 0o444)
         await asyncio.to_thread(images.make_last, self.path(base))
         return base
@@ -344,9 +344,9 @@ class DirectoryStorage(DiskStorage):
         return sorted(volumes, key=lambda volume: volume.volid)
 
     def _backup(self, path: Path, vmid: int | None) -> list[Volume]:
-        """Returns the entry of a backup, or nothing if it is another guest's, or no backup.
+        """Returns a list with a backup's entry; empty if the file is not a backup or is another guest's.
 
-        The guest and the time are those in its name.
+        The guest id and the time are taken from the file name.
         """
         if path.suffix in attributes.SUFFIXES:
             return []

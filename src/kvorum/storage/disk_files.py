@@ -1,7 +1,7 @@
 """Operations on disks that are files: folders, sizes, renaming and removing. All functions block.
 
-Renaming and removing are durable when they return, since the caller's record of the operation is removed
-next.
+Renaming and removing are durable when they return, because the caller removes its record of the operation
+right afterwards.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from kvorum.storage.errors import StorageError
 
 
 def virtual_size(path: Path, format: str, file_size: int) -> int:
-    """Returns the size that a guest sees: that of a raw file, or the one in the header of qcow2."""
+    """Returns the size that a guest sees: the file size for raw, or the size in the header for qcow2."""
     known = qcow2.virtual_size(path) if format == "qcow2" else None
     return file_size if known is None else known
 
@@ -35,7 +35,7 @@ def make_folder(folder: Path) -> None:
 
 
 def rename(old: Path, new: Path) -> None:
-    """Move a disk to another guest's folder, and remove an empty old folder.
+    """Rename a disk, possibly into another guest's folder. Removes the old folder if it is then empty.
 
     An interrupted call can be repeated.
     """
@@ -56,7 +56,7 @@ def rename(old: Path, new: Path) -> None:
 
 
 def remove(path: Path, is_disk: bool) -> bool:
-    """Remove a file, and an empty folder of a disk; returns whether the file existed."""
+    """Remove a file, and a disk's folder if it is then empty. Returns whether the file existed."""
     there = True
     try:
         try:

@@ -24,7 +24,7 @@ class DiskName:
     folder: int
     """The guest in whose folder the file is."""
     vmid: int
-    """The guest in the name of the file, which a user may have chosen differently."""
+    """The guest id in the file name. It may differ from ``folder`` if a user chose the name."""
     rest: str
     """``disk-0``, ``state-NAME``, or a name chosen by a user."""
     format: str
@@ -57,11 +57,11 @@ class DiskName:
         return f"{self.parent}/{self.file}" if self.parent else self.file
 
     def based(self) -> DiskName:
-        """Returns the name as a base."""
+        """Returns the name that the disk has as a base: ``base-…`` instead of ``vm-…``."""
         return replace(self, is_base=True)
 
     def handed_to(self, vmid: int, rest: str = "") -> DiskName:
-        """Returns the name as another guest's disk.
+        """Returns the name that the disk has after it is reassigned to guest ``vmid``.
 
         A name chosen by a user is kept, unless ``rest`` is given.
         """
@@ -69,7 +69,10 @@ class DiskName:
         return replace(self, folder=vmid, vmid=named, rest=rest or self.rest)
 
     def on(self, backing_file: str) -> DiskName:
-        """Returns the name with the base from the image's own header, if that is on the same storage."""
+        """Returns this name with ``parent`` set from the backing file in the image's header.
+
+        ``parent`` is empty unless the backing file is a base on the same storage.
+        """
         match = _BACKING.fullmatch(backing_file)
         return replace(self, parent=match["base"] if match else "")
 

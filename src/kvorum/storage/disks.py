@@ -146,9 +146,10 @@ class DiskStorage(StorageKind):
         base: str = "",
         claim: Callable[[VolumeId], None] | None = None,
     ) -> VolumeId:
-        """Create an empty disk with the first free number or ``name``. ``base`` is that of a linked clone.
+        """Create an empty disk named ``name``, or with the first free number.
 
-        ``claim`` replaces ``_claim`` for creating the disk, and raises the same errors.
+        ``base`` is the name of a linked clone's base. ``claim`` replaces ``_claim`` for creating the disk,
+        and raises the same errors.
         """
 
         def empty(volume: VolumeId) -> None:
@@ -166,7 +167,7 @@ class DiskStorage(StorageKind):
         try:
             return await asyncio.shield(claiming)
         except asyncio.CancelledError:
-            # The thread continues. Wait for its disk, and remove that.
+            # The thread can't be cancelled. Wait until it has created the disk, then remove the disk.
             with contextlib.suppress(StorageError):
                 await self.free(await claiming)
             raise

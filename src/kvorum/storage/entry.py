@@ -10,7 +10,7 @@ from kvorum.core import property_string
 from kvorum.core.sections import Section
 
 NETWORK_TYPES = frozenset(("cifs", "nfs"))
-"""The kinds on file servers. All nodes see the same data, and mount it below ``MOUNTS``."""
+"""The kinds on file servers. All nodes see the same data, and mount such storages below ``MOUNTS``."""
 MOUNTS = "/mnt/pve"
 
 
@@ -26,11 +26,11 @@ class StorageEntry:
     wrong: str = field(default="", compare=False)
     """The error in its settings, with the file, line, key and allowed values; empty if there is none."""
     notice: str = field(default="", compare=False)
-    """An error in another part of storage.cfg, shown to administrators. This storage can be used."""
+    """A warning about storage.cfg, such as an ignored setting or a nearby error. The storage is usable."""
 
     @property
     def line(self) -> int:
-        """The line where it begins in storage.cfg, or 0 if it is not there yet."""
+        """The line in storage.cfg where the section begins, or 0 if the storage is not in the file yet."""
         return self.section.line if self.section else 0
 
     @property
@@ -51,13 +51,13 @@ class StorageEntry:
 
     @property
     def shared(self) -> bool:
-        """Whether all its nodes see the same data."""
+        """Whether all nodes with this storage see the same data."""
         on_server = self.type in NETWORK_TYPES or not self.options.get("repository", "/").startswith("/")
         return on_server or is_on(self.options.get("shared"))
 
     @property
     def disabled(self) -> bool:
-        """Whether the administrator has disabled it."""
+        """Whether the administrator has disabled the storage."""
         return is_on(self.options.get("disable"))
 
     def available_on(self, node: str) -> bool:

@@ -3,7 +3,7 @@
 KvorumError
 └── StorageError            500, a storage or a volume could not do what was requested
     ├── StorageConfigError  500, storage.cfg has an error; names file, line, key and allowed values
-    ├── NotADiskImage       500, a file for import is no disk image, or refers to other files
+    ├── NotADiskImage       500, a file for import is not a disk image, or refers to other files
     ├── NotAnAppliance      500, an OVF descriptor is invalid, or describes something unsupported
     └── NoSpace             500, the storage has no free space
 """
@@ -14,7 +14,7 @@ from kvorum.core.errors import KvorumError
 
 
 class StorageError(KvorumError):
-    """A storage or a volume could not do what was requested. The sentence names it."""
+    """A storage or a volume could not do what was requested. The message names the storage or volume."""
 
 
 class StorageConfigError(StorageError):
@@ -22,12 +22,12 @@ class StorageConfigError(StorageError):
 
 
 class NotADiskImage(StorageError):
-    """The file is no disk image, or refers to other files. Nothing was written."""
+    """The file is not a disk image, or refers to other files. Nothing was written."""
 
 
 class NotAnAppliance(StorageError):
-    """The OVF descriptor is invalid, or describes something that is not supported. The sentence says what."""
+    """The OVF descriptor is invalid or describes something unsupported. The message gives the details."""
 
 
 class NoSpace(StorageError):
-    """The storage has not enough free space."""
+    """The storage does not have enough free space."""

@@ -20,11 +20,11 @@ MAX_REDIRECTS = 5
 CHUNK_BYTES = 64 << 10
 
 May = Callable[[str], bool]
-"""Returns whether connecting to an address is allowed. It is checked again after each redirect."""
+"""A check of whether a download may connect to an IP address. It also applies after each redirect."""
 
 
 def anywhere(address: str) -> bool:
-    """Allow all addresses, for root."""
+    """Allow all addresses. This is the check for root."""
     return True
 
 

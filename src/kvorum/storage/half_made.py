@@ -1,9 +1,9 @@
 """Records volumes and files that are being created and belong to no guest's configuration.
 
-These are allocations, copies and files that are being received. A record is on this node's disk from before
-the first byte until the volume or file is complete. A record that exists at the start of the daemon, or after
-a failure, belongs to something incomplete, which is removed. Volumes for a guest are recorded in
-``guests.volumes``: there, the guest's configuration decides.
+This covers allocations, copies, uploads and downloads. A record is written to this node's disk before the
+first byte, and is removed when the volume or file is complete. So a record that still exists after a failure
+or a restart of the daemon marks something incomplete, which is then removed. Volumes created for a guest are
+recorded in ``guests.volumes`` instead, where the guest's configuration decides whether they are kept.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ REMOVE_DEADLINE_S = 30.0
 
 
 class Note(msgspec.Struct, frozen=True, kw_only=True):
-    """The record of a volume or a file. Append only, since later versions must read it."""
+    """The record of a volume or a file. Fields may only be added, because later versions must read it."""
 
     volume: str = ""
     file: str = ""
@@ -44,7 +44,7 @@ class HalfMade:
 
     @contextlib.asynccontextmanager
     async def making(self) -> AsyncIterator[Reserving]:
-        """Create volumes while the context is open. If it ends with an error, they are removed."""
+        """Yield a callback that records new volumes. If the block raises, those volumes are removed."""
         made: list[Intent[Note]] = []
 
         def reserving(volume: VolumeId | None) -> None:
@@ -91,11 +91,11 @@ class HalfMade:
         return self._intents.under_way
 
     async def noted(self) -> list[Note | str]:
-        """Returns what was left incomplete. An unreadable record is returned as a sentence."""
+        """Returns what was left incomplete. An unreadable record is returned as an error message."""
         return [record for _, record in await asyncio.to_thread(self._intents.unfinished)]
 
     async def settle(self, tell: Tell | None = None) -> None:
-        """Remove what an earlier daemon or a failure left incomplete.
+        """Remove the volumes and files that a failure or a restart of the daemon left incomplete.
 
         Each removal and each failure goes to ``tell``, or to the log. What can't be removed now remains
         recorded.

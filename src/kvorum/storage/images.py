@@ -23,7 +23,7 @@ CREATE_TIMEOUT_S = 120.0
 SNAPSHOT_TIMEOUT_S = 600.0
 
 Progress = Callable[[float], None]
-"""Gets the finished fraction from 0 to 1."""
+"""A callback that receives the completed fraction, from 0 to 1."""
 
 _PERCENT = re.compile(rb"\(\s*(\d+(?:\.\d+)?)/100%\)")
 
@@ -40,7 +40,7 @@ async def create(path: Path, format: str, size_bytes: int, preallocation: str = 
 
 
 async def grow(path: Path, format: str, size_bytes: int) -> None:
-    """Enlarge an image. Raises ``StorageError``, also if it is already larger."""
+    """Enlarge an image. Raises ``StorageError`` on failure, or if the image is already larger."""
     try:
         await qemu_img.run(["resize", "-q", "-f", format, "--", str(path), str(size_bytes)], CREATE_TIMEOUT_S)
     except qemu_img.Failed as error:
@@ -78,7 +78,7 @@ async def delete_snapshot(path: Path, name: str) -> None:
 
 
 async def _snapshot(flag: str, verb: str, path: Path, name: str) -> None:
-    # After an interruption, the image has its old or new state, and at worst lost clusters: QEMU writes
+    # After an interruption, the image has its old or new state, and at worst leaked clusters: QEMU writes
     # reference counts before the tables that need them.
     try:
         image = f"driver=qcow2,file.driver=file,file.filename={str(path).replace(',', ',,')}"
@@ -101,11 +101,12 @@ async def convert(
     """Copy an image, or its first ``size_bytes``, to a target.
 
     ``target`` has qemu-img's arguments and ends with the target itself, such as ``("-O", "qcow2", "/path")``.
-    This has no deadline; cancelling it ends qemu-img. Raises ``StorageError``, also if a file system that it
-    uses does not answer any more.
+    This has no deadline; cancelling it ends qemu-img. Raises ``StorageError`` if the copy fails, or if the
+    file system of the source or the target stops answering.
 
     A snapshot inside the image can be copied while QEMU writes to the image, since the data of a snapshot is
-    never overwritten (QEMU's qcow2.txt). Raw data is shared instead of copied if the file system supports it.
+    never overwritten (QEMU's qcow2.txt). A raw image is cloned with a reflink instead of copied if the file
+    system supports it.
     """
     if (
         isinstance(source, Path)
@@ -168,7 +169,7 @@ def _shared(source: Path, target: Path) -> bool:
 
 
 def make_last(path: Path) -> None:
-    """Make an image, its content and its name durable. Blocks. Raises ``StorageError``."""
+    """Flush an image and its directory entry to disk (fsync). Blocks. Raises ``StorageError``."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         try:

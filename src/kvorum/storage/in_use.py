@@ -13,7 +13,7 @@ _PROGRAM = "qemu-system"
 
 
 def check_free(name: str, path: Path, proc: Path = Path("/proc")) -> None:
-    """Raise ``StorageError`` if a QEMU has ``path`` open. ``name`` is the volume's name for the sentence.
+    """Raise ``StorageError`` if a QEMU has ``path`` open. ``name`` is the volume's name for the message.
 
     Blocks. It only sees processes that this user may inspect; root sees all.
     """

@@ -67,7 +67,7 @@ async def check_importable(path: Path | Part, *, raw: bool = False) -> ImageInfo
     elif not await asyncio.to_thread(_is_readable_image_file, path):
         raise NotADiskImage(f"'{path}' is not a readable file or block device; enter the path of an image")
     else:
-        # An encrypted image is copied unchanged. With another format, QEMU would try to open it.
+        # Treat a LUKS image as raw, so that it is copied unchanged. Otherwise QEMU would try to decrypt it.
         encrypted = await asyncio.to_thread(_head, path, len(_LUKS)) == _LUKS
         info = await inspect(path, "raw" if encrypted else None)
     if info.format not in FORMATS:
@@ -158,7 +158,7 @@ def _foreign_file(path: Path | Part, info: ImageInfo) -> str | None:
 
 
 def _is_itself(source: Path | Part, named: str) -> bool:
-    """Returns whether the data file in an image's header is the image itself. For a part, this is JSON."""
+    """Returns whether the extent file ``named`` is the image itself. For a ``Part``, ``named`` is JSON."""
     if not isinstance(source, Part):
         return Path(named) == source
     try:

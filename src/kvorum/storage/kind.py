@@ -27,22 +27,24 @@ from kvorum.storage.ova import Part
 
 T = TypeVar("T")
 Reserving: TypeAlias = Callable[[VolumeId | None], None]
-"""Gets the id of a volume just before it is created, so that the caller can record it. Gets ``None`` if
-another caller has taken the name, and the existing volume belongs to that one. It may block, and is called in
-a thread."""
+"""A callback that receives a volume's id just before the volume is created, so that the caller can record it.
+
+It receives ``None`` if another caller has taken that name in the meantime; the existing volume then belongs
+to the other caller. The callback is called in a thread and may block.
+"""
 
 
 def reserve_silently(volume: VolumeId | None) -> None:
-    """Does nothing. It is the ``reserve`` of callers that keep no record."""
+    """Does nothing. This is the default ``Reserving`` callback, for callers that keep no record."""
 
 
 class SnapshotBy(Enum):
-    """The part that creates the snapshot of a volume that a running guest is using."""
+    """The component that takes the snapshot of a volume while a running guest uses it."""
 
     QEMU = "qemu"
-    """Only QEMU, inside the image. ``StorageKind.snapshot`` is for volumes that are not in use."""
+    """QEMU takes it, inside the image. ``StorageKind.snapshot`` works only for volumes not in use."""
     STORAGE = "storage"
-    """The storage, at any time. The caller must pause the guest's writes and flush them first."""
+    """The storage takes it, at any time. The caller must first pause and flush the guest's writes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,27 +56,27 @@ class Capabilities:
     formats: tuple[str, ...]
     """The image formats, the default first."""
     snapshots: frozenset[str] = frozenset()
-    """The formats for which it supports snapshots."""
+    """The formats for which the storage supports snapshots."""
     snapshots_by: SnapshotBy = SnapshotBy.QEMU
     """The program that takes snapshots of a volume in use.
 
     Rollbacks are always done by the storage, while the volume is closed.
     """
     copied_snapshots: frozenset[str] = frozenset()
-    """The formats for which it copies small volumes, such as a TPM's state, instead of a real snapshot."""
+    """The formats in which small volumes, such as a TPM's state, get a file copy as their snapshot."""
     clones: frozenset[str] = frozenset()
-    """The formats of bases for which it supports linked clones."""
+    """The formats of bases for which the storage supports linked clones."""
     snapshot_clones: bool = False
     """Whether linked clones of snapshots are possible, and not only of bases."""
     thin: bool = False
     """Whether space is allocated when data is written, and not when the volume is created."""
     send_receive: bool = False
-    """Whether it can send the difference between snapshots to another node."""
+    """Whether the storage can send the difference between snapshots to another node."""
     owners: bool = True
     """Whether a file can be given to the uid of a guest. Otherwise, only root can open it."""
 
     def snapshots_of(self, format: str, *, small: bool = False) -> SnapshotBy | None:
-        """Returns what takes snapshots of a volume in use, or ``None`` if there are none for it."""
+        """Returns the component that takes snapshots of a volume in use; ``None`` if they are unsupported."""
         if format in self.snapshots:
             return self.snapshots_by
         return SnapshotBy.STORAGE if small and format in self.copied_snapshots else None
@@ -94,7 +96,7 @@ _SNAPSHOT_NAME = re.compile(r"[A-Za-z][A-Za-z0-9_-]{1,39}")
 
 
 def snapshot_name(text: str) -> str:
-    """Returns the name of a snapshot. Raises ``ValueError`` if it is invalid."""
+    """Checks a snapshot name and returns it. Raises ``ValueError`` if it is invalid."""
     if not _SNAPSHOT_NAME.fullmatch(text):
         raise ValueError(
             f"'{text}' is not a snapshot name; use 2 to 40 letters, digits, '_' and '-', starting with a "
@@ -163,9 +165,9 @@ class StorageKind(ABC):
     type: ClassVar[str]
     """The name of the kind in storage.cfg."""
     keys: ClassVar[tuple[str, ...]]
-    """Its settings in storage.cfg, in addition to the common ones."""
+    """The kind's settings in storage.cfg, in addition to the common ones."""
     holds: ClassVar[tuple[str, ...]]
-    """The types of content that it supports."""
+    """The types of content that the kind supports."""
 
     @classmethod
     def wrong(cls, entry: StorageEntry) -> Wrong | None:
@@ -182,7 +184,7 @@ class StorageKind(ABC):
 
     @property
     def silence(self) -> str:
-        """The sentence for a storage that does not answer, or an empty text for a general one."""
+        """The error message for when this storage does not answer; empty to use a generic message."""
         return ""
 
     @property
@@ -201,7 +203,7 @@ class StorageKind(ABC):
         """
 
     async def while_it_answers(self, work: Coroutine[Any, Any, T]) -> T:
-        """Returns the result of work on this storage's files that other programs do.
+        """Awaits ``work``, in which other programs access this storage's files, and returns its result.
 
         If the storage is on a server that stops answering, this cancels the work and raises ``StorageError``.
         """
@@ -210,8 +212,8 @@ class StorageKind(ABC):
     async def access(self, function: Callable[..., T], *arguments: object) -> T:
         """Returns the result of a blocking function that accesses this storage's files.
 
-        It may run in another process. So it must be a function of a module. Raises its exceptions, and
-        ``StorageError`` if the storage does not answer.
+        The function may run in another process, so it must be defined at module level. Raises the function's
+        exceptions, and ``StorageError`` if the storage does not answer.
         """
         return await asyncio.to_thread(function, *arguments)
 
@@ -223,7 +225,7 @@ class StorageKind(ABC):
         """
 
     def location(self, volume: VolumeId) -> str:
-        """Returns the place of a volume for users, even if it is no file. Otherwise like ``path``."""
+        """Returns a volume's location for display. Unlike ``path``, it also works if that is not a file."""
         return str(self.path(volume))
 
     @abstractmethod
@@ -268,8 +270,8 @@ class StorageKind(ABC):
     def handed_to(self, volume: VolumeId, vmid: int, rest: str = "") -> VolumeId:
         """Returns the name of a volume after it is given to another guest, or raises ``StorageError``.
 
-        ``rest`` is a new end of the name, such as ``disk-3``. A base image can't be renamed, since linked
-        clones may depend on it.
+        ``rest`` replaces the part of the name after the guest id, such as ``disk-3``. A base image can't be
+        renamed, since linked clones may depend on it.
         """
         raise StorageError(f"storage '{self.id}' can't reassign '{volume}' to another guest")
 
@@ -286,12 +288,12 @@ class StorageKind(ABC):
     async def snapshot(self, volume: VolumeId, name: str) -> None:
         """Create a snapshot of a volume. See ``SnapshotBy`` for a volume that is in use.
 
-        Raises ``StorageError``, also if the name is in use.
+        Raises ``StorageError`` on failure, or if the name is in use.
         """
         raise self._no_snapshots(volume)
 
     async def check_rollback(self, volume: VolumeId, name: str) -> None:
-        """Raise ``StorageError`` with the next step if the volume can't be rolled back to a snapshot."""
+        """Raise ``StorageError`` if the volume can't be rolled back to a snapshot, saying what to do."""
         if name not in await self.snapshots(volume):
             raise StorageError(f"'{volume}' has no snapshot '{name}'")
 
@@ -328,7 +330,7 @@ class StorageKind(ABC):
         raise StorageError(f"storage '{self.id}' can't convert '{volume}' to a template disk")
 
     async def make_base(self, volume: VolumeId) -> VolumeId:
-        """Turn a volume that is not in use into a base, if it is none yet. A base is never written to again.
+        """Turn a volume that is not in use into a base, unless it is one already. A base is read-only.
 
         Raises ``StorageError`` for a linked clone.
         """
@@ -384,7 +386,7 @@ class StorageKind(ABC):
 
     @abstractmethod
     async def grow(self, volume: VolumeId, size_bytes: int) -> None:
-        """Enlarge a volume that is not in use. Raises ``StorageError``, also for a smaller size."""
+        """Enlarge a volume that is not in use. Raises ``StorageError`` on failure or for a smaller size."""
 
     async def before_growing(self, volume: VolumeId, size_bytes: int) -> None:
         """Prepare a volume that a running QEMU is about to enlarge. Not needed for files."""

@@ -1,6 +1,6 @@
-"""Reads an OVA, which is a tar with a descriptor and disks, in place and without unpacking it.
+"""Reads an OVA (a tar archive with a descriptor and disks) in place, without unpacking it.
 
-So the names and links in the archive can't affect any path, and the disks need no temporary space. All
+This way, the names and links in the archive can't affect any path, and the disks need no temporary space. All
 functions block.
 """
 
@@ -24,7 +24,7 @@ _PLAIN = re.compile(r"(?:\./)?(?P<name>[^/\\\x00-\x1f\x7f]+)")
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """A part of a file that is a file of its own."""
+    """A file inside an archive, given by its offset and size in bytes."""
 
     path: Path
     offset: int
@@ -36,7 +36,7 @@ class Part:
 
 
 def parts(path: Path) -> dict[str, Part]:
-    """Returns the regular files in an OVA by name. Raises ``NotAnAppliance`` if it is no tar."""
+    """Returns the regular files in an OVA by name. Raises ``NotAnAppliance`` if it is not a tar file."""
     found: dict[str, Part] = {}
     try:
         whole = path.stat().st_size
@@ -102,9 +102,9 @@ def _with_files(machine: Appliance, there: Collection[str]) -> Appliance:
 
 
 def spelled(name: str, there: Collection[str]) -> str:
-    """Returns the actual name of a file.
+    """Returns the name in ``there`` that matches a file name from a descriptor, or ``name`` if none does.
 
-    A descriptor may encode it as a URI, or with decomposed characters.
+    A descriptor may percent-encode the name, or use decomposed Unicode characters.
     """
     for wanted in (name, unquote(name)):
         if wanted in there:

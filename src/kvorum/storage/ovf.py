@@ -1,7 +1,7 @@
 """Parses OVF descriptors of virtual machines, which come from untrusted sources. Pure.
 
-The format is DMTF's DSP0243 (OVF 1.1). The numbers of devices are CIM's ``ResourceType``. File names must be
-plain names. ``ovf_xml`` reads the XML.
+The format is DMTF's DSP0243 (OVF 1.1). Device types are identified by CIM's ``ResourceType`` numbers. File
+names must be plain names. ``ovf_xml`` reads the XML.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _CPU, _MEMORY, _IDE, _SCSI, _NETWORK, _CD, _DVD, _DISK, _SATA = 3, 4, 5, 6, 10, 
 _NIC_MODELS = {"e1000": "e1000", "e1000e": "e1000e", "vmxnet3": "vmxnet3", "virtio": "virtio"}
 _SCSI_MODELS = {"lsilogic": "lsi", "lsilogicsas": "megasas", "virtualscsi": "pvscsi"}
 _MAC = re.compile("[0-9A-Fa-f][02468ACEace](?:[:-][0-9A-Fa-f]{2}){5}")
-"""The address of one card: its second digit is even."""
+"""A unicast MAC address: its second digit is even."""
 _SCSI_PER_CONTROLLER = 15
 
 
@@ -37,7 +37,7 @@ class ApplianceDisk:
     key: str
     """The drive for the disk, such as ``scsi0``."""
     file: str
-    """The file with its data beside the descriptor, or "" for an empty disk."""
+    """The name of the disk's image file, which is beside the descriptor; "" for an empty disk."""
     capacity: int = 0
     """The size of an empty disk in bytes, or 0 if a file has the data."""
 
@@ -63,7 +63,7 @@ class Appliance:
     cdroms: int = 0
     """The number of CD drives, which are left out."""
     notes: tuple[str, ...] = ()
-    """Sentences about parts that were chosen or left out."""
+    """Notes for the user about the parts of the descriptor that were chosen or left out."""
 
 
 def parse(data: bytes) -> Appliance:
@@ -169,7 +169,7 @@ def _system_names(system: Element) -> Iterator[str]:
 def _by_address(
     found: list[tuple[tuple[str, int], tuple[str, str, int]]],
 ) -> list[tuple[str, str, int]]:
-    """Returns the disks by their address on each controller. The first one is the disk to boot from."""
+    """Returns the disks sorted by controller and address. The first one is the boot disk."""
     parents = list(dict.fromkeys(parent for (parent, _), _ in found))
     return [disk for _, disk in sorted(found, key=lambda each: (parents.index(each[0][0]), each[0][1]))]
 
@@ -205,7 +205,7 @@ class _Sources:
         return cls(by("File", "id"), by("Disk", "diskId"), values)
 
     def of_item(self, item: Element) -> tuple[str, int]:
-        """Returns a disk's file or its size.
+        """Returns ``(file name, 0)`` for a disk with an image, or ``("", size in bytes)`` for an empty one.
 
         ``ovf:/disk/ID`` refers to the disk section, ``ovf:/file/ID`` to a file.
         """
@@ -270,7 +270,7 @@ def _memory(item: Element) -> int:
 
 
 def _unit_bytes(text: str) -> int | None:
-    """Returns the bytes of a unit such as ``byte * 2^20`` (DSP0004, annex C) or ``MegaBytes``."""
+    """Returns the size in bytes of a unit such as ``byte * 2^20`` (DSP0004, annex C) or ``MegaBytes``."""
     text = text.strip().lower()
     if name := _UNIT_NAME.fullmatch(text):
         return _UNIT_NAMES[name[1]]

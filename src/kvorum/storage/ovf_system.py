@@ -22,7 +22,7 @@ _TYPES: Mapping[str, str] = {
     r"solaris": "solaris",
     r"linux|debian|ubuntu|centos|rhel|red ?hat|fedora|suse|sles|rocky|alma|gentoo|photon|flatcar": "l26",
 }
-"""The first pattern that is found counts."""
+"""The ``ostype`` for each name pattern. The first matching pattern wins."""
 
 
 def ostype(names: Iterable[str]) -> str:

@@ -13,7 +13,7 @@ SECRETS = tuple(_FILES)
 
 
 def password_of(store: Store, storage: str, setting: str = "password") -> str:
-    """Returns a secret of a storage, or an empty text.
+    """Returns a secret of a storage, or "" if it is not set.
 
     An older file priv/NAME.cred may have a line ``username=…``, too. A file may also have only the password.
     """
@@ -26,12 +26,12 @@ def password_of(store: Store, storage: str, setting: str = "password") -> str:
 
 
 def put_password(storage: str, password: str, setting: str = "password") -> list[Operation]:
-    """Returns what stores a secret of a storage."""
+    """Returns the store operations that save a secret of a storage."""
     return [Write.of(_paths(storage, setting)[0], f"password={password}\n")]
 
 
 def drop_passwords(store: Store, storage: str, *secrets: str) -> list[Operation]:
-    """Returns what removes these secrets of a storage, if it has them."""
+    """Returns the store operations that remove these secrets of a storage, if it has them."""
     paths = (path for setting in secrets for path in _paths(storage, setting))
     return [Delete(path) for path in paths if store.read(path) is not None]
 

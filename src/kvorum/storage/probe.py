@@ -1,7 +1,7 @@
 """Runs calls that may hang (on a dead storage) in threads, and remembers their last results.
 
-A thread that is blocked in the kernel can't be ended. So there is at most one per call, and no further one is
-started while it hangs. It is a daemon thread, which does not prevent the process from exiting.
+A thread that is blocked in the kernel can't be ended. So each ``Probe`` runs at most one thread, and starts
+no other while that one hangs. The threads are daemon threads, so they don't keep the process from exiting.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class Probe(Generic[T]):
     """One call that may hang."""
 
     def __init__(self, name: str, question: Callable[[], T], silence: str = "") -> None:
-        """``silence`` is the sentence for a call that hangs. By default, it has ``name`` and the deadline."""
+        """``silence`` is the error message for a hung call. The default names ``name`` and the deadline."""
         self._name = name
         self._silence = silence
         self._question = question

@@ -1,8 +1,8 @@
 """Decides which backups to keep, by rules such as ``keep-last=3,keep-daily=7``. Pure.
 
-Each rule keeps the newest backup of the last N hours, days, weeks, months or years that have one. The rules
-apply in the order of ``RULES``, and each covers only periods before those of the previous rules. Protected
-backups, and those with a name chosen by a user, are always kept and don't count.
+Each rule keeps the newest backup in each of the last N hours, days, weeks, months or years that have a
+backup. The rules apply in the order of ``RULES``, and each skips the periods in which an earlier rule has
+kept a backup. Protected backups, and those with a name chosen by a user, are always kept and don't count.
 """
 
 from __future__ import annotations
@@ -122,5 +122,5 @@ def named(volid: str) -> tuple[str, int, datetime.datetime] | None:
 
 
 def _unix(at: datetime.datetime) -> int:
-    """Returns Unix seconds for a time in the node's wall clock, which is used in the names of backups."""
+    """Converts the node's local time, which backup names use, to Unix seconds."""
     return int(at.timestamp())

@@ -1,4 +1,4 @@
-"""Reads the size and the backing file of a qcow2 image, which are needed too often to run qemu-img.
+"""Reads the size and the backing file from a qcow2 header. Running qemu-img each time would be too slow.
 
 Source: QEMU's docs/interop/qcow2.txt, header fields at bytes 0 (magic), 8, 16 (backing file) and 24 (size).
 """

@@ -49,7 +49,7 @@ async def read_errors(stream: asyncio.StreamReader) -> bytes:
 
 @contextlib.asynccontextmanager
 async def running(arguments: Sequence[str]) -> AsyncIterator[asyncio.subprocess.Process]:
-    """Run qemu-img while the context is open. It has always ended afterwards."""
+    """Start qemu-img and yield its process. Kills the process on exit if it is still running."""
     try:
         process = await asyncio.create_subprocess_exec(
             "qemu-img",
@@ -83,5 +83,5 @@ def part_options(part: Part, prefix: str = "file.") -> Iterator[str]:
 
 
 def sectors(part: Part) -> int:
-    """Returns a part's size for QEMU, which needs whole sectors. A tar pads the last one."""
+    """Returns a part's size in bytes, rounded up to whole sectors for QEMU. A tar pads the last sector."""
     return -(-part.size // 512) * 512

@@ -1,6 +1,6 @@
 """Copies a file by sharing its blocks (ioctl_ficlone(2)).
 
-On btrfs and XFS, this copies a raw image at once. It takes space only for data that is changed later.
+On btrfs and XFS, this copies a raw image instantly. The copy takes space only for data that changes later.
 """
 
 from __future__ import annotations
@@ -16,9 +16,11 @@ _FICLONE = 0x40049409
 _CANT = frozenset(
     {errno.EOPNOTSUPP, errno.ENOTTY, errno.EXDEV, errno.EINVAL, errno.ETXTBSY, errno.EPERM, errno.EAGAIN}
 )
-"""The errors after which an ordinary copy is made, which then reports the real problem. They occur for file
-systems without this feature, two different file systems, special files, mixed copy-on-write settings,
-immutable files, and blocks that are not on disk yet (ZFS)."""
+"""The errors after which the caller falls back to an ordinary copy, which reports any real problem.
+
+They occur for file systems without this feature, two different file systems, special files, mixed
+copy-on-write settings, immutable files, and blocks that are not on disk yet (ZFS).
+"""
 
 _FIRST_BLOCK_BYTES = 4096
 """qemu-img allocates the first block of a new raw image, so that QEMU can detect the alignment."""
@@ -27,8 +29,8 @@ _FIRST_BLOCK_BYTES = 4096
 def share(source: Path, target: Path) -> bool:
     """Copy the content to an empty or missing file by sharing blocks; returns whether that was possible.
 
-    A target that is larger keeps its size. A target with reserved space is not changed. Blocks. Raises
-    ``OSError``.
+    A target that is larger keeps its size. A preallocated target is left unchanged, and the result is
+    ``False``. Blocks. Raises ``OSError``.
     """
     with _opened(source, os.O_RDONLY) as read, _opened(target, os.O_RDWR | os.O_CREAT) as written:
         found = os.fstat(written)

@@ -24,8 +24,8 @@ log = logging.getLogger(__name__)
 async def running(services: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
     """Register ``Storages`` and ``HalfMade``, and publish this node's storages while the context is open.
 
-    The package ``guests`` removes what an earlier daemon left incomplete, after it has ended that daemon's
-    processes.
+    After a restart of the daemon, the package ``guests`` first ends the old daemon's processes, and then
+    removes the incomplete volumes and files.
     """
     storages = Storages(store, paths)
     services.add(Storages, storages)

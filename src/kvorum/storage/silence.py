@@ -1,4 +1,4 @@
-"""Ends work on files whose file system does not answer any more, such as that of a silent NFS server."""
+"""Cancels work on files whose file system has stopped answering, such as a dead NFS mount."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from kvorum.storage.network.programs import ProgramFailed, ProgramSilent
 CHECK_EVERY_S = 10.0
 ANSWER_DEADLINE_S = 5.0
 PATIENCE_S = 60.0
-"""How long a file system may be silent before the work on it is ended."""
+"""How long a file system may be unresponsive before the work on it is cancelled."""
 END_S = 15.0
 """How long cancelled work may take to clean up."""
 T = TypeVar("T")
@@ -24,7 +24,8 @@ T = TypeVar("T")
 async def unless(silent: Coroutine[Any, Any, str], work: Coroutine[Any, Any, T]) -> T:
     """Returns the result of ``work``.
 
-    If ``silent`` returns first, cancels ``work`` and raises ``StorageError`` with that sentence.
+    If ``silent`` returns first, cancels ``work`` and raises ``StorageError`` with the message that ``silent``
+    returned.
     """
     working, watching = asyncio.ensure_future(work), asyncio.ensure_future(silent)
     try:
@@ -39,7 +40,7 @@ async def unless(silent: Coroutine[Any, Any, str], work: Coroutine[Any, Any, T])
 
 
 async def silent(paths: Sequence[Path]) -> str:
-    """Returns when the file system of one of the paths has been silent for too long, with a sentence."""
+    """Waits until one of the paths' file systems has not answered for too long; returns an error message."""
     answered = dict.fromkeys(paths, time.monotonic())
     while True:
         await asyncio.sleep(CHECK_EVERY_S)
@@ -51,7 +52,7 @@ async def silent(paths: Sequence[Path]) -> str:
 
 
 def _answers(path: Path) -> bool:
-    """Returns whether a file system answers. The question is in a process that can be killed."""
+    """Returns whether a file system answers. The check runs in a process that can be killed."""
     try:
         programs.run(("stat", "--file-system", "--", str(path)), ANSWER_DEADLINE_S)
     except ProgramSilent:

@@ -27,7 +27,7 @@ class StorageRecord(msgspec.Struct, frozen=True, kw_only=True):
     content: str = ""
     shared: bool = False
     available: bool = False
-    """Whether it has just answered."""
+    """Whether the storage answered the latest probe."""
     disk: int = 0
     maxdisk: int = 0
 

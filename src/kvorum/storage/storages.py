@@ -59,7 +59,7 @@ class Storages:
         return self._paths.state
 
     def config(self) -> StorageConfig:
-        """Returns the content of storage.cfg. If there is none yet, it has one directory ``local``."""
+        """Returns the content of storage.cfg. Without the file, returns one directory storage, ``local``."""
         file = self._store.read(FILE)
         return self._config.of(file.text) if file is not None else self._default()
 
@@ -154,7 +154,8 @@ class Storages:
     async def state(self, entry: StorageEntry, deadline_s: float = STATUS_DEADLINE_S) -> StorageState:
         """Returns the free and used space of a storage.
 
-        This takes at most ``deadline_s`` seconds if it is dead.
+        If the storage does not answer within ``deadline_s`` seconds, returns its last known values and the
+        error.
         """
         try:
             kind = self.open(entry)
@@ -179,9 +180,9 @@ class Storages:
         return answer.value
 
     async def release_mounts(self) -> None:
-        """Unmount the storages on file servers that are gone, disabled or on other nodes now.
+        """Unmount network storages that were removed, disabled, or restricted to other nodes.
 
-        Mounts that a program uses stay, until this is called again.
+        A mount that is in use stays; the next call tries again.
         """
         await self._releasing.ask(STATUS_DEADLINE_S)
 
@@ -200,7 +201,7 @@ class Storages:
     ) -> None:
         """Write storage.cfg, and ``also`` in the same transaction.
 
-        Raises ``Conflict`` if it was changed since ``old`` was read.
+        Raises ``Conflict`` if storage.cfg has changed since ``old`` was read.
         """
         file = self._store.read(FILE)
         if (file.text if file else self._default().render()) != old.render():

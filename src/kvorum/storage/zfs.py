@@ -2,7 +2,7 @@
 
 It works with ZFS in the kernel and with zfs-fuse (whose ``list`` does not support ``-p``, so ``get`` is
 used). All functions block. With zfs-fuse, a file system remains busy for some milliseconds after unmounting
-(see docs/design/lab.md). There is no event for its end, so the command is repeated for a limited time.
+(see docs/design/lab.md). No event signals when it is free, so the command is repeated for a limited time.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class DatasetExists(StorageError):
 def run(*arguments: str, patient: bool = False) -> str:
     """Run ``zfs`` and return its output.
 
-    Raises ``NoDataset``, ``DatasetExists``, ``NoSpace``, or ``StorageError`` with ZFS's sentence. With
+    Raises ``NoDataset``, ``DatasetExists``, ``NoSpace``, or ``StorageError`` with ZFS's message. With
     ``patient``, the command is repeated while the dataset is busy.
     """
     end = time.monotonic() + BUSY_S

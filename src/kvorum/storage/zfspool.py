@@ -1,9 +1,9 @@
 """The ``zfspool`` kind: each disk is a volume in a ZFS pool, or else a dataset with one file.
 
 A volume (zvol) is a block device, ``/dev/zvol/POOL/vm-100-disk-0``. ZFS in user space (zfs-fuse) only has
-file systems. There, the disk is the file ``disk.raw`` in a dataset with that name. The existence of ZFS's
-kernel device decides between them. The volume id is the same in both cases: ``STORAGE:vm-100-disk-0``. For a
-linked clone with the dataset ``vm-101-disk-0``, it is ``STORAGE:base-100-disk-0/vm-101-disk-0``.
+file systems. There, the disk is the file ``disk.raw`` in a dataset with that name. Zvols are used if
+``/dev/zfs`` exists. The volume id is the same in both cases: ``STORAGE:vm-100-disk-0``. For a linked clone
+with the dataset ``vm-101-disk-0``, it is ``STORAGE:base-100-disk-0/vm-101-disk-0``.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ _BLOCK_SIZE = re.compile(r"(?P<number>\d+)(?P<unit>[kKmM]?)")
 _UNITS = {"": 1, "k": 1 << 10, "m": 1 << 20}
 _LARGEST_BLOCK = 1 << 20
 _WHOLE = 1 << 20
-"""The size of a zvol must be a multiple of its block size. This is a multiple of all block sizes."""
+"""The unit to which zvol sizes are rounded up. It is a multiple of every block size, as ZFS requires."""
 
 
 class ZfsPoolStorage(DiskStorage):
@@ -298,7 +298,7 @@ class ZfsPoolStorage(DiskStorage):
             await asyncio.to_thread(zvols.await_device, self.path(volume))
 
     async def _disappears(self, volume: VolumeId) -> None:
-        """Wait until the device of a volume that was removed or renamed has lost its name."""
+        """Wait until the device link of a removed or renamed volume is gone."""
         if self.zvols:
             await asyncio.to_thread(zvols.await_removal, self.path(volume))
 
@@ -386,16 +386,16 @@ class ZfsPoolStorage(DiskStorage):
         ]
 
     def _called(self, dataset: str, origin: str) -> str:
-        """Returns the name of a disk, which begins with the base for a linked clone.
+        """Returns the volume name for a dataset. A linked clone's name begins with its base.
 
-        Other datasets get invalid names.
+        For a dataset that is not a disk, the result is not a valid volume name.
         """
         name = dataset.removeprefix(f"{self.pool}/")
         base, at, snapshot = origin.removeprefix(f"{self.pool}/").partition("@")
         return f"{base}/{name}" if at and snapshot == BASE else name
 
     def _size_of(self, name: str, told: dict[str, str]) -> int | None:
-        """Returns the size of a disk for the guest, or ``None`` if it is no disk or was just removed."""
+        """Returns the size of a disk for the guest, or ``None`` if it is not a disk or was just removed."""
         if told["type"] == "volume":
             return int(told["volsize"])
         try:

@@ -46,7 +46,7 @@ def await_removal(path: Path) -> None:
 
 
 def _volume(path: Path) -> str:
-    """Returns the name of the volume whose device this is, and nothing for other files."""
+    """Returns the name of the zvol behind a device, or "" if the path is not a zvol."""
     name = bytearray(_NAME_BYTES)
     try:
         device = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)

@@ -30,7 +30,7 @@ class Warned(TypedDict):
     key: NotRequired[str]
 
 
-Metadata = TypedDict(  # this form allows keys that are no valid names
+Metadata = TypedDict(  # the functional syntax allows keys that are not identifiers
     "Metadata",
     {
         "type": str,

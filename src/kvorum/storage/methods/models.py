@@ -34,7 +34,7 @@ class NodeStoragePath(Parameters):
 
 
 def volume_id(text: str, storage: str | None) -> VolumeId:
-    """Returns a volume whose id may lack the storage. Raises ``ParameterError`` if the id is invalid."""
+    """Parses a volume id, adding ``storage`` if the id has none. Raises ``ParameterError`` if invalid."""
     try:
         return VolumeId.parse(text if ":" in text else f"{storage}:{text}")
     except ValueError as error:

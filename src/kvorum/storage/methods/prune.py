@@ -1,4 +1,4 @@
-"""The API methods that show and remove old backups, by the rules of the storage or the call."""
+"""The API methods that preview and prune old backups, by the retention rules of the request or storage."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class PruneParameters(Parameters):
 
 
 class PruneRow(TypedDict):
-    """One backup, and the result of the rules."""
+    """One backup. ``mark`` says whether the rules keep or remove it."""
 
     ctime: int
     mark: str
@@ -90,7 +90,7 @@ async def remove(ctx: Context, p: PruneParameters) -> Work:
 
 
 def _rules(ctx: Context, p: PruneParameters) -> Mapping[str, int]:
-    """Returns the rules of the call, or else of the storage.
+    """Returns the retention rules from the request, or else from the storage.
 
     Raises ``ParameterError`` and ``StorageError``.
     """

@@ -246,7 +246,7 @@ async def status(ctx: Context, p: NodeStoragePath) -> Row:
 
 
 def _storing(entry: StorageEntry, secrets: Mapping[str, str]) -> list[Operation]:
-    """Returns what stores new secrets. Raises ``ParameterError``."""
+    """Returns the store operations that save new secrets. Raises ``ParameterError``."""
     has_user = bool(entry.options.get("username"))
     if "password" in secrets and not (entry.type == "restic" or (entry.type == "cifs" and has_user)):
         raise ParameterError(

@@ -167,7 +167,7 @@ async def metadata(ctx: Context, p: UrlQuestion) -> UrlMetadata:
 
 
 def _may(ctx: Context) -> May:
-    """Returns a check of the addresses that the caller may use. Only root may use internal ones."""
+    """Returns the check of which addresses the caller may download from. Internal ones are for root only."""
     if ctx.identity.user == ROOT:
         return anywhere
     inner = {member.address for member in ctx.store.membership.members}

@@ -100,7 +100,7 @@ class CopyParameters(VolumePath):
     commands=(Command("pvesm list", "storage", output="storage_content"),),
 )
 async def content(ctx: Context, p: ContentParameters) -> list[Volume]:
-    """List storage content: images and backups of those VMs that the caller may see."""
+    """List storage content. Images and backups are listed only for VMs that the caller may see."""
     found = await ctx.service(Storages).content(p.storage, p.vmid, split_list(p.content or ""))
     return [volume for volume in found if _may(ctx, p.storage, volume.vmid, "VM.Audit")]
 

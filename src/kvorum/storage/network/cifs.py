@@ -1,7 +1,8 @@
 """The ``cifs`` kind: a share of an SMB server, such as Windows or Samba.
 
-The server knows no owners of this node's files. So only root can access them, and the daemon opens disks for
-QEMU. Linked clones, memory and the state of TPMs, which guests' programs open themselves, need another kind.
+SMB does not keep this node's file owners. So only root can access the files, and the daemon opens disks for
+QEMU. Linked clones, saved memory and TPM state need another kind of storage, because the guest's own
+processes open those files.
 """
 
 from __future__ import annotations

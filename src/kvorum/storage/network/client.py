@@ -1,4 +1,4 @@
-"""Gives calls to workers, and answers their questions."""
+"""Sends calls to worker processes, and handles their ``Progress`` and ``Reserving`` messages."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ async def call(
 ) -> Any:
     """Returns the result of a call, or raises its exception. A cancelled call removes what it has created.
 
-    This waits as long as the storage does. Callers end it when the storage does not answer any more.
+    There is no deadline. Callers cancel the call when the storage stops answering.
     """
     try:
         source, target = await asyncio.open_connection(sock=LAUNCHER.connect())
@@ -49,7 +49,7 @@ async def call(
         await asyncio.shield(_undo(source, target))
         raise
     finally:
-        target.close()  # this ends the worker with all that it has started
+        target.close()  # this ends the worker and its child processes
         with contextlib.suppress(OSError):
             await target.wait_closed()
 
@@ -67,7 +67,7 @@ async def _receive(stream: asyncio.StreamReader) -> Any:
 
 
 async def _reserve(reserving: Reserving, volume: VolumeId | None) -> Reserved:
-    """Record a volume. This is always done to its end, so that no record appears after its removal."""
+    """Record a volume. Finishes even if cancelled, so that no record appears after the clean-up."""
     recording = asyncio.ensure_future(asyncio.to_thread(_answer, reserving, volume))
     try:
         return await asyncio.shield(recording)

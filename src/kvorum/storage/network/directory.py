@@ -1,4 +1,4 @@
-"""The part that storages on file servers share: a directory storage whose files other processes access.
+"""The base class of NFS and SMB storages: a directory storage whose files are accessed by workers.
 
 Names, formats and settings are those of ``DirectoryStorage``. Each method that accesses a file first checks
 that the server answers, and then runs in a ``worker``. If the server stops answering meanwhile, the worker is
@@ -30,10 +30,10 @@ from kvorum.storage.ova import Part
 from kvorum.storage.probe import Probe
 
 CHECK_DEADLINE_S = 12.0
-"""How long a method waits for the first mount. A server that has just not answered is not waited for."""
+"""How long a method waits for the first mount. It fails at once if the server recently did not answer."""
 CHECK_EVERY_S = 5.0
 PATIENCE_S = 30.0
-"""How long a server may be silent before the work on it is ended."""
+"""How long a server may be unresponsive before operations on it are cancelled."""
 T = TypeVar("T")
 
 
@@ -47,7 +47,7 @@ class NetworkStorage(DirectoryStorage):
     @property
     @abstractmethod
     def mount(self) -> Mount:
-        """What has to be mounted."""
+        """The mount that this storage needs."""
 
     @property
     def silence(self) -> str:
@@ -179,7 +179,7 @@ class NetworkStorage(DirectoryStorage):
         return answer.device
 
     def _make_folders_once(self, device: int) -> None:
-        """Create the folders into which people copy files, after each mount. Blocks."""
+        """Create the folders for ISO images, backups and other content, once per mount. Blocks."""
         made = (device, *self.entry.content)
         if made not in self._mounts.prepared:
             if all(flag(self.entry.options.get(key, "1")) for key in ("mkdir", "create-base-path")):
@@ -187,7 +187,7 @@ class NetworkStorage(DirectoryStorage):
             self._mounts.prepared.add(made)
 
     async def _until_silent(self) -> str:
-        """Returns when the server has not answered for some time, with the reason."""
+        """Waits until the server has not answered for ``PATIENCE_S``, then returns the error message."""
         probe = Probe(f"storage '{self.id}'", lambda: self._mounts.ask(self.mount), self.silence)
         answered = time.monotonic()
         while True:
@@ -200,6 +200,6 @@ class NetworkStorage(DirectoryStorage):
 
 
 def _blocking(work: Coroutine[Any, Any, T]) -> T:
-    """Returns the result of a coroutine that has an event loop of its own, whatever runs in this thread."""
+    """Runs a coroutine in a new thread and event loop, because this thread may already have a loop."""
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(asyncio.run, work).result()

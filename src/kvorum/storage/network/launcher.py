@@ -19,7 +19,7 @@ END_S = 5.0
 
 
 class Launcher:
-    """Starts workers by means of one process that has loaded their modules."""
+    """Starts workers by forking one long-lived process that has already imported their modules."""
 
     def __init__(self) -> None:
         self._turn = threading.Lock()
@@ -27,7 +27,7 @@ class Launcher:
         self._control: socket.socket | None = None
 
     def connect(self) -> socket.socket:
-        """Returns the connection to a new worker, which ends when it is closed. Raises ``OSError``."""
+        """Returns the connection to a new worker. Closing it ends the worker. Raises ``OSError``."""
         ours, theirs = socket.socketpair()
         with theirs, self._turn:
             try:
@@ -39,7 +39,7 @@ class Launcher:
         return ours
 
     def close(self) -> None:
-        """End the process. Workers that are connected go on."""
+        """End the process that forks the workers. Workers that are already connected keep running."""
         with self._turn:
             self._end()
 

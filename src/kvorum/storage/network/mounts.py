@@ -1,8 +1,8 @@
 """Mounts file servers' directories on this node, and unmounts those that no storage needs any more.
 
-All methods block: call them in a thread that may hang, such as that of a ``Probe``. The table of mounts is
-the kernel's own, which answers also while a server doesn't. ``Mounts`` notes what it has mounted, so that it
-never unmounts what an administrator has mounted.
+All methods block: call them in a thread that may hang, such as that of a ``Probe``. Mounts are looked up in
+the kernel's mount table, which can be read even while a server does not answer. ``Mounts`` notes what it has
+mounted, so that it never unmounts what an administrator has mounted.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ from kvorum.storage.network.programs import ProgramFailed, ProgramSilent
 MOUNT_DEADLINE_S = 20.0
 ANSWER_DEADLINE_S = 5.0
 TROUBLE_LASTS_S = 15.0
-"""For how long a storage counts as silent after it did not answer. The daemon asks it more often."""
+"""How long calls fail at once after a storage did not answer. The daemon probes it more often than this."""
 _OCTAL = re.compile(r"\\([0-7]{3})")
 
 
 class Run(Protocol):
-    """``programs.run``, or a test's."""
+    """The signature of ``programs.run``, which tests replace."""
 
     def __call__(
         self,
@@ -46,15 +46,15 @@ class Run(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Mount:
-    """What a storage needs to have mounted."""
+    """The mount that a storage needs."""
 
     storage: str
     server: str
     source: str
-    """The directory in the terms of mount(8)."""
+    """The remote directory as mount(8) expects it, such as ``server:/export``."""
     path: Path
     types: tuple[str, ...]
-    """The names of the file system in the kernel's table. The first is that for mount(8)."""
+    """The file system types that the kernel's table may show. The first is the type for mount(8)."""
     options: str = ""
     program: str = ""
     """The program that mount(8) runs for this file system."""
@@ -62,7 +62,7 @@ class Mount:
 
     @property
     def silence(self) -> str:
-        """The sentence for a server that does not answer."""
+        """The error message for a server that does not answer."""
         return (
             f"storage '{self.storage}' does not answer; "
             f"check the server '{self.server}', or disable the storage"
@@ -116,7 +116,7 @@ class Mounts:
         self._locks: dict[str, threading.Lock] = {}
         self._trouble: dict[str, _Trouble] = {}
         self.prepared: set[tuple[object, ...]] = set()
-        """The mounts whose folders exist, by device number and types of content."""
+        """The mounts whose content folders were already created, by device number and content types."""
 
     def ask(self, mount: Mount) -> Answer:
         """Returns the state of a mounted directory, after mounting it if necessary.
@@ -137,7 +137,7 @@ class Mounts:
             raise error
 
     def check(self, mount: Mount) -> Answer:
-        """Does the same, but raises ``StorageError`` at once if the server has just not answered."""
+        """Like ``ask``, but raises ``StorageError`` at once if the server recently failed to answer."""
         trouble = self._trouble.get(mount.storage)
         if trouble is not None and time.monotonic() - trouble.time < TROUBLE_LASTS_S:
             raise StorageError(trouble.sentence)
@@ -167,7 +167,7 @@ class Mounts:
         except ProgramFailed as failure:
             if "Stale file handle" not in str(failure):
                 raise ProgramSilent(str(failure)) from None  # "Host is down", from a soft mount
-        # The server has another directory there now. Programs that use the old one can't go on with it.
+        # The server has replaced the exported directory. Programs can't use the old one any more, so remount.
         self._unmount(mount.path, "--lazy")
         self._mount(mount)
         return self._state(mount)
@@ -190,7 +190,7 @@ class Mounts:
                 "or choose another path"
             )
         if note is not None and note != _note(mount):
-            with contextlib.suppress(ProgramFailed):  # it is in use, and keeps its settings until it isn't
+            with contextlib.suppress(ProgramFailed):  # a busy mount keeps its old settings for now
                 self._unmount(Path(note.path))
             found = self._find(mount.path)
         if found is None:
@@ -207,7 +207,7 @@ class Mounts:
             raise StorageError(f"{error.strerror}: '{error.filename}'") from error
         options = ("-o", mount.options) if mount.options else ()
         command = (mount.program, mount.source, str(mount.path), *options)
-        if mount.has_password:  # mount.cifs(8) reads it from this descriptor, and would keep a line's end
+        if mount.has_password:  # mount.cifs(8) reads it from stdin, and would not strip a newline
             self._run(command, MOUNT_DEADLINE_S, self._password(mount.storage), {"PASSWD_FD": "0"})
         else:
             self._run(command, MOUNT_DEADLINE_S)
@@ -219,7 +219,7 @@ class Mounts:
             self._run(("umount", *quiet, *options, "--", str(path)), ANSWER_DEADLINE_S)
 
     def _find(self, path: Path) -> Mounted | None:
-        """Returns what is mounted at a path. Of several, this is the last one."""
+        """Returns the mount at a path. If several are stacked there, returns the topmost one."""
         found, place = None, str(Path(os.path.realpath(path.parent), path.name))
         for mounted in _read_table(self._table):
             if mounted.path == place:
@@ -231,7 +231,7 @@ class Mounts:
 
     @contextlib.contextmanager
     def _alone(self, mount: Mount) -> Iterator[None]:
-        """Let one caller at a time mount and ask a storage."""
+        """Let only one caller at a time mount or probe a storage."""
         lock = self._locks.setdefault(mount.storage, threading.Lock())
         if not lock.acquire(timeout=ANSWER_DEADLINE_S):
             raise StorageError(mount.silence)

@@ -33,8 +33,8 @@ class NfsStorage(NetworkStorage):
     def mount(self) -> Mount:
         server, options = host(self.entry.options["server"]), self.entry.options.get("options")
         address = f"[{server}]" if ":" in server else server
-        # A mount of a silent server fails soon instead of after two minutes, and is tried again. Reads and
-        # writes of guests wait for the server instead (nfs(5): hard), which is the default.
+        # With retry=0, mounting an unresponsive server fails soon instead of after two minutes, and is tried
+        # again later. Guests' reads and writes still wait for the server (nfs(5): hard, the default).
         words = ("retry=0", options, "nosuid", "nodev")
         return Mount(
             storage=self.id,

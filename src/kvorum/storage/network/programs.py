@@ -24,23 +24,23 @@ class ProgramMissing(StorageError):
 
 
 class ProgramFailed(StorageError):
-    """A program failed. The sentence is the last line of its error output that says why."""
+    """A program failed. The message is the last meaningful line of its error output."""
 
     errors = ""
-    """Its whole error output."""
+    """The program's whole error output."""
 
 
 class ProgramSilent(StorageError):
     """A program did not end before its deadline. It was killed."""
 
     errors = ""
-    """Its error output until then."""
+    """The program's error output up to the deadline."""
 
 
 def run(
     command: Sequence[str], deadline_s: float, given: str = "", settings: Mapping[str, str] | None = None
 ) -> str:
-    """Run a program with the input ``given`` and more environment variables; returns its output.
+    """Run a program with ``given`` as stdin and ``settings`` added to its environment; returns stdout.
 
     Blocks. At the deadline, the program and its children are killed. Raises ``ProgramMissing``,
     ``ProgramFailed`` and ``ProgramSilent``.
@@ -71,7 +71,7 @@ def run(
                 os.killpg(process.pid, signal.SIGKILL)
     if process.returncode:
         said = errors.decode(errors="replace").strip().splitlines()
-        lines = [line for line in said if not line.startswith("Refer to the ")]  # mount.cifs ends with it
+        lines = [line for line in said if not line.startswith("Refer to the ")]  # mount.cifs's last line
         failure = ProgramFailed(lines[-1] if lines else f"'{command[0]}' ended with {process.returncode}")
         failure.errors = "\n".join(said)
         raise failure

@@ -20,7 +20,10 @@ def wrong_server(entry: StorageEntry) -> Wrong | None:
 
 
 def wrong_options(entry: StorageEntry, own: Collection[str]) -> Wrong | None:
-    """Returns an error in the options of the mount, or ``None``. ``own`` are set by keys of their own."""
+    """Returns an error in the mount options, or ``None``.
+
+    ``own`` lists the options that are not allowed there, because separate settings provide them.
+    """
     text = entry.options.get("options", "")
     allowed = "mount options, separated by commas and without spaces, such as vers=4.2,noatime"
     if re.search(r"\s", text) or text.startswith("-"):

@@ -1,7 +1,7 @@
-"""Runs each call of a storage in a process of its own, which ends when nobody waits for it any more.
+"""Runs each storage call in a separate worker process, which exits when the caller disconnects.
 
-``launcher`` starts this module once. It then gets a socket for each call, and forks a worker that has the
-modules in memory already. The worker receives a ``Call``. It sends any number of ``Reserving`` and
+``launcher`` starts this module once. That process receives a socket for each call and forks a worker, so that
+the worker has nothing to import. The worker receives a ``Call``. It sends any number of ``Reserving`` and
 ``Progress``, and then ``Done`` or ``Failed``. Messages are pickled objects, preceded by their length. Both
 ends are the same program, and nobody else has the sockets.
 """
@@ -47,7 +47,7 @@ class Call:
     method: str
     arguments: tuple[Any, ...]
     callbacks: frozenset[str] = frozenset()
-    """The parameters of the method that send a message: ``progress`` and ``reserving``."""
+    """The method's callback parameters, which send a message to the daemon: ``progress``, ``reserving``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +59,7 @@ class Reserving:
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """The completed part of the work."""
+    """The completed fraction of the work, from 0 to 1."""
 
     fraction: float
 
@@ -87,23 +87,23 @@ class Reserved:
 
 @dataclass(frozen=True, slots=True)
 class Cancel:
-    """Undo the call, and end."""
+    """The request to cancel the call, undo its changes and exit."""
 
 
 class MountedDirectory(DirectoryStorage):
-    """A directory storage on a mounted file system, which must still be there."""
+    """A directory storage that checks that its file system is still mounted."""
 
     def __init__(self, entry: StorageEntry, device: int) -> None:
         super().__init__(entry)
         self._device = device
 
     def check(self) -> None:
-        """Raise ``StorageError`` if the file system was unmounted. Data would go to the node's own disk."""
+        """Raise ``StorageError`` if the file system was unmounted, as data would go to the local disk."""
         if self.root.stat().st_dev != self._device:
             raise StorageError(f"storage '{self.id}': '{self.root}' was just unmounted; try again")
 
     def make_folders(self) -> None:
-        """Create the folders into which people copy files."""
+        """Create the folders for ISO images, backups and other content."""
         self._make_folders()
 
     def apply(self, function: Callable[..., Any], arguments: tuple[Any, ...]) -> Any:
@@ -132,13 +132,13 @@ class MountedDirectory(DirectoryStorage):
 
 
 def encode(message: object) -> bytes:
-    """Returns a message with its length."""
+    """Pickles a message and prefixes its length."""
     data = pickle.dumps(message)
     return LENGTH.pack(len(data)) + data
 
 
 def decode(data: bytes) -> Any:
-    """Returns a message without its length."""
+    """Unpickles a message. ``data`` does not include the length prefix."""
     return pickle.loads(data)  # noqa: S301  # from our own process, see above
 
 
@@ -163,17 +163,17 @@ class _Parent:
             self._target.flush()
 
     def reserving(self, volume: VolumeId | None) -> None:
-        """Tell the name of a volume, and wait until it is recorded. Blocks."""
+        """Send a volume's id to the daemon, and wait until the daemon has recorded it. Blocks."""
         self.send(Reserving(volume))
         if error := self._answers.get().error:
             raise StorageError(error)
 
     def progress(self, fraction: float) -> None:
-        """Tell the completed part."""
+        """Send the completed fraction to the daemon."""
         self.send(Progress(fraction))
 
     def listen(self, loop: asyncio.AbstractEventLoop, work: asyncio.Task[Any]) -> None:
-        """Receive answers. End the process and its children when the parent has ended."""
+        """Receive the daemon's messages. Kill this process and its children when the connection closes."""
         while (message := self.receive()) is not None:
             if isinstance(message, Cancel):
                 self._answers.put(Reserved("the operation was cancelled"))
@@ -211,7 +211,7 @@ async def _run(call: Call, parent: _Parent) -> Done | Failed:
 
 def serve(control: socket.socket) -> None:
     """Fork a worker for each socket that arrives, until the daemon has ended."""
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel removes workers that have ended
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps workers that have exited
     while True:
         _, descriptors, _, _ = socket.recv_fds(control, 1, 1)
         if not descriptors:
@@ -223,7 +223,7 @@ def serve(control: socket.socket) -> None:
 
 
 def _be_worker(connection: socket.socket) -> NoReturn:
-    """Do one call, and end."""
+    """Run one call, then exit."""
     try:
         os.setsid()
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)

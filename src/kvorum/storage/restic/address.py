@@ -1,7 +1,7 @@
 """Checks the address of a repository. Pure.
 
-restic knows more forms of addresses. Some of them run a program of the writer's choice (``rclone:``), and
-users who may add a storage must not become root.
+restic accepts more forms of addresses than are allowed here. Some of them run an arbitrary program
+(``rclone:``), which would give root access to any user who may add a storage.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _ALLOWED = "/DIRECTORY, sftp:USER@HOST:/DIRECTORY, rest:https://HOST/NAME, s3:HO
 
 
 def wrong_address(address: str) -> Wrong | None:
-    """Returns the error in an address, or ``None``. The error repeats no password."""
+    """Returns the error in an address, or ``None``. The error never includes a password."""
     if any(re.fullmatch(form, address) for form in _FORMS):
         return None
     if re.search(r"://.*@", address):

@@ -1,9 +1,9 @@
 """Finds the backups among the snapshots of a repository. Pure.
 
-A backup has one *data snapshot*, and *records*: tiny snapshots whose tag says something about it. The first
-record says that the backup is complete and was read back. Later ones change its notes, protect it, or remove
-it. restic can add a snapshot while other nodes write their backups, but can change or forget one only under
-an exclusive lock.
+A backup consists of one *data snapshot* and its *records*, which are tiny snapshots with the backup's
+metadata in a tag. The first record says that the backup is complete and was read back. Later ones change its
+notes, protect it, or remove it. Changes are stored this way because restic can add a snapshot while other
+nodes write their backups, but can change or forget one only under an exclusive lock.
 
 **The tags are a stored format.** Add fields, but never rename or remove one.
 """
@@ -33,12 +33,12 @@ class Listed(msgspec.Struct, frozen=True):
 
 
 class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A change of a backup. Fields that are ``None`` keep their value."""
+    """A change to a backup's metadata. A field that is ``None`` leaves the earlier value unchanged."""
 
     key: str
     """The id of the backup's point in time. Unlike a snapshot's id, it survives ``restic copy``."""
     number: int = 0
-    """Orders the records of one backup, because the clocks of nodes may differ."""
+    """The record's sequence number within its backup. Times can't order records, as nodes' clocks differ."""
     size: int | None = None
     """The size of the disks in bytes."""
     added: int | None = None
@@ -50,7 +50,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def tag(self) -> str:
-        """The record as a tag, which may have no commas."""
+        """The record as a restic tag. It is percent-encoded, because tags can't contain commas."""
         return _RECORD + quote(msgspec.json.encode(self), safe="")
 
 
@@ -63,7 +63,7 @@ class Backup:
     vmid: int
     snapshot: Listed
     state: Record
-    """The result of all its records."""
+    """The backup's current metadata: all its records merged."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,9 +71,9 @@ class Catalog:
     """The content of a repository. Snapshots of other programs are not in it."""
 
     backups: tuple[Backup, ...] = ()
-    """Oldest first."""
+    """The complete backups, oldest first."""
     garbage: tuple[str, ...] = ()
-    """The data snapshots of removed backups, and of interrupted ones that a complete one has followed."""
+    """The data snapshots of removed backups, and of interrupted ones whose guest has a newer backup."""
     spent: tuple[str, ...] = ()
     """The records of removed backups. Forget them after ``garbage``, or a backup could return."""
 
@@ -130,7 +130,7 @@ def _merged(key: str, records: Iterable[tuple[str, Record]]) -> Record:
     state = Record(key=key)
     for _, record in sorted(records, key=lambda each: (each[1].number, each[0])):
         changes = {name: value for name, value in msgspec.structs.asdict(record).items() if value is not None}
-        # A record after a removal shows that a user has seen the backup, so the removal had lost.
+        # A later record shows that a user still saw the backup, so the removal had not taken effect.
         removed = record.removed or (state.removed and record.number == state.number)
         state = msgspec.structs.replace(state, **{**changes, "removed": removed})
     return state

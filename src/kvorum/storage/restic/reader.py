@@ -1,7 +1,7 @@
 """Reads the catalogs of repositories, and remembers whether they answered.
 
-Each start of restic takes half a second of processor time to derive its key. So callers share a reading, and
-the state of a storage comes from the last one.
+Each start of restic takes half a second of processor time to derive its key. So concurrent callers share one
+read of the catalog, and a storage's status comes from the last read.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class CatalogReader:
         self._result: Catalog | StorageError | None = None
 
     def read(self) -> Catalog:
-        """Returns the catalog with all changes before this call. Raises ``StorageError``."""
+        """Returns a catalog that includes all changes made before this call. Raises ``StorageError``."""
         called = time.monotonic()
         with self._turn:
             if self._began <= called:
@@ -44,7 +44,7 @@ class CatalogReader:
             return self._last()
 
     def check(self) -> None:
-        """Raise the ``StorageError`` of the last reading. If that is old, start one in the background."""
+        """Raise the last read's ``StorageError``, if any. If that read is old, refresh in the background."""
         if self._result is None:
             self.read()
         interval_s = CHECK_EVERY_S if isinstance(self._result, Catalog) else RETRY_EVERY_S

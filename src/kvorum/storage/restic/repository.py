@@ -30,14 +30,14 @@ DEADLINE_S = 120.0
 END_S = 10.0
 """An interrupted restic gets this time to remove its lock."""
 LOCK_WAIT_S = 3600.0
-"""A backup waits this long for a locked repository. A dead node's lock expires sooner."""
+"""How long a backup waits for a locked repository. A dead node's lock expires sooner."""
 LOCK_RETRY_S = 10.0
 _LOCK_EXPIRES = datetime.timedelta(minutes=30)
 _MISSING = ("does not exist", "no such file or directory")
 
 
 class ResticError(StorageError):
-    """restic failed. The sentence names the storage."""
+    """restic failed. The message names the storage."""
 
 
 class RepositoryMissing(ResticError):
@@ -59,7 +59,7 @@ class _Message(msgspec.Struct):
 
 
 class Repository(msgspec.Struct, frozen=True, kw_only=True):
-    """The address and the secrets of a repository. restic gets them by its environment only."""
+    """The address and the secrets of a repository. restic gets them only in its environment."""
 
     storage: str
     address: str
@@ -79,7 +79,7 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def silence(self) -> str:
-        """The sentence for a repository that does not answer."""
+        """The error message for a repository that does not answer."""
         return f"storage '{self.storage}' does not answer; check '{self.address}', or disable the storage"
 
     def environment(self) -> dict[str, str]:
@@ -151,7 +151,7 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
         self.run("unlock")
 
     def error(self, output: str) -> ResticError:
-        """Returns the error for what a failed restic has printed."""
+        """Converts the output of a failed restic command to an error."""
         text = self._without_secrets("\n".join(map(_plain, output.splitlines())))
         lines = [line for line in text.splitlines() if line.strip()] or ["restic ended without a message"]
         cause = next((line for line in lines if line.startswith("Fatal: ")), lines[-1]).removeprefix(
@@ -194,12 +194,15 @@ class Snapshot(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def is_failed_upload(line: str) -> bool:
-    """Returns whether restic has given up an upload. Then interrupt it, because 0.18 may wait for ever."""
+    """Returns whether an output line reports a failed upload.
+
+    The caller must then interrupt restic, because version 0.18 may wait forever.
+    """
     return re.match(r"Save\(<data/\w+>\) failed: ", line) is not None
 
 
 def _plain(line: str) -> str:
-    """Returns the text of a line, which newer versions of restic print as JSON."""
+    """Returns the plain text of an output line. Newer versions of restic print messages as JSON."""
     try:
         return msgspec.json.decode(line, type=_Message).message
     except msgspec.MsgspecError:

@@ -40,11 +40,11 @@ from kvorum.storage.restic.repository import (
 T = TypeVar("T")
 FORMAT = "restic"
 MOST_NOTES_BYTES = 8 << 10
-"""Notes are an argument of restic, and each list of the backups reads all of them."""
+"""The size limit for notes. They go on restic's command line, and every listing reads all of them."""
 CONNECT_DEADLINE_S = 20.0
 CHECK_EVERY_S = 60.0
 FAILED_CHECKS = 3
-"""Work ends after this many failed checks in a row. A backup that fills the line may make one fail."""
+"""How many checks in a row must fail to cancel the work. One may fail if a backup saturates the link."""
 
 
 class ResticStorage(StorageKind):
@@ -112,7 +112,7 @@ class ResticStorage(StorageKind):
     def list_blocking(self, vmid: int | None = None, content: Sequence[str] = ()) -> list[Volume]:
         if (content and "backup" not in content) or self._is_empty():
             return []
-        self._reader.check()  # no list waits for a server that is known to be silent
+        self._reader.check()  # fail at once if the server is known not to answer
         found = {each.name: each for each in self._reader.read().backups if vmid in (None, each.vmid)}
         return [self._volume(found[name]) for name in sorted(found)]
 
@@ -147,9 +147,9 @@ class ResticStorage(StorageKind):
         return Snapshot(repository=self.repository, id=backup.snapshot.id, volume=str(volume))
 
     async def complete(self, volume: VolumeId, record: Record) -> None:
-        """Make a backup of a data snapshot that was read back. Raises ``StorageError``."""
+        """Mark a backup as complete after its data snapshot was read back. Raises ``StorageError``."""
         await self._add(record, LOCK_WAIT_S)
-        await self._backup(volume)  # no lock has protected the snapshot since it was read
+        await self._backup(volume)  # check that it still exists: no lock was held since it was read
 
     async def annotate(self, volume: VolumeId, notes: str | None, protected: bool | None) -> None:
         if (size := len((notes or "").encode(errors="replace"))) > MOST_NOTES_BYTES:
@@ -182,7 +182,7 @@ class ResticStorage(StorageKind):
             # restic needs free space to rewrite files that are partly used.
             limit = ("--max-repack-size", "0") if full else ()
             await self.while_it_answers(self.repository.follow("prune", *limit, say=say))
-            if catalog.spent:  # until now, they have shown that the repository must be pruned
+            if catalog.spent:  # kept until now, as a marker that the repository needs pruning
                 await self._run("forget", *catalog.spent)
         except RepositoryLocked:
             say(f"storage '{self.id}' is in use; a later backup job frees the space of removed backups")
@@ -262,7 +262,7 @@ class ResticStorage(StorageKind):
             await asyncio.sleep(LOCK_RETRY_S)
 
     async def _run(self, *words: str, given: str = "") -> None:
-        """Run a command that needs a lock, also if a killed restic has left its own."""
+        """Run a command that needs a lock. If the repository is locked, remove stale locks and retry."""
         try:
             await asyncio.to_thread(self.repository.run, *words, given=given)
         except RepositoryLocked:
@@ -270,7 +270,7 @@ class ResticStorage(StorageKind):
             await asyncio.to_thread(self.repository.run, *words, given=given)
 
     async def _silent(self) -> str:
-        """Returns a sentence when the server has stopped answering."""
+        """Waits until the server stops answering, then returns the error message."""
         failed = 0
         while failed < FAILED_CHECKS:
             await asyncio.sleep(CHECK_EVERY_S)
