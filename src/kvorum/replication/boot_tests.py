@@ -1,7 +1,7 @@
 """Tests whether replicas boot: starts the newest restore point as a VM without a network, and removes the VM.
 
-The target of a job runs the tests on the job's schedule ``boot-test``, one at a time, and only if it has
-enough free memory.
+The target of a job runs the tests on the job's schedule ``boot-test``, one at a time, and only if the node
+has enough free memory.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
 
     job: str
     since: float
-    """The time from which the schedule counts, in Unix seconds: the last test, or when the job was found."""
+    """The Unix time from which the schedule counts: the last test, or when the job was first seen."""
     at: float = 0.0
     """The end of the test, or 0 if there was none."""
     ok: bool = False
@@ -80,7 +80,7 @@ class BootTests:
     """Runs the boot tests of the replicas on this node."""
 
     tell: Callable[[notifications.Event], Awaitable[None]] | None = None
-    """Called with the event of a replica that does not boot, unless the test before failed too."""
+    """The callback that notifies about a replica that does not boot. Not called for repeated failures."""
 
     def __init__(
         self,
@@ -140,14 +140,14 @@ class BootTests:
             log.info("replication job %s: %s", job, error)
 
     async def lacking(self, job: str) -> str:
-        """Return why there is no room for a test, or an empty text. Raises ``KvorumError``."""
+        """Return why there is too little free memory for a test (empty if enough). Raises ``KvorumError``."""
         replica, point = await asyncio.to_thread(self._replicas.point, job, "")
         return lacking_memory(GuestConfig.parse(replica.vmid, point.config), self._free_memory())
 
     async def test(self, job: str, said: TaskLog) -> Result:
         """Test the newest restore point of a job, and store the result.
 
-        Raises ``KvorumError`` if there is no restore point or no room.
+        Raises ``KvorumError`` if there is no restore point or not enough free memory.
         """
         async with self._turn:
             if why := await self.lacking(job):
@@ -171,7 +171,7 @@ class BootTests:
             await self.tell(notice.boot_failed(job, store.node, text))
 
     async def _boot(self, job: str, said: TaskLog) -> str:
-        """Return how the VM has shown that it booted. The VM is removed in any case."""
+        """Boot a test VM and return a description of the sign that it booted. Always removes the VM."""
         vmid = FIRST_ID + secrets.randbelow(IDS)
         name = f"replica-test-{vmid}"
 

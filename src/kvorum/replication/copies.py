@@ -1,4 +1,4 @@
-"""Lets migrations to a job's target use its replica, and reuses the volumes left behind as the next one."""
+"""Lets a migration to a job's target use the replica there. The disks left behind become the new replica."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ from kvorum.storage import Storages
 
 RUNS = 3
 FEW_BYTES = 16 * MIB
-"""If there is less to send, another run would not help."""
+"""The amount of changed data below which another replication run would not help."""
 MOST_BYTES = 64 * MIB
-"""The most that may remain to be sent when the guest is paused."""
+"""The maximum amount of changed data that may be left to send while the guest is paused."""
 MEMORY_MIB_S = 100
 """The assumed speed at which memory is sent."""
 
@@ -117,7 +117,7 @@ class ReplicaCopies(Copies):
         await self._receiver.adopt(copy.job, config.vmid, identity(config), uuid_of(config), volumes)
 
     async def arrived(self, job: Job) -> None:
-        """Clean up after the guest has moved to its replica on this node.
+        """Clean up after the guest has moved to this node and taken over its replica's volumes.
 
         Removes the restore points' snapshots of its disks, then the replica's record. Raises ``KvorumError``,
         and can be repeated.

@@ -1,7 +1,7 @@
 """Copies ranges of disks from one NBD server to another.
 
-While a thread waits for one server, the other works: data are requested before they are needed, and several
-writes are under way. So the copy is nearly as fast on a node whose processors are busy.
+The copy is pipelined: data is read ahead, and several writes are in flight, so one server works while a
+thread waits for the other. This keeps the copy nearly as fast on a node whose processors are busy.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ PIECE_BYTES = 1 << 20
 THREADS = 2
 """The number of threads that copy each disk."""
 MOST_THREADS = 8
-"""The number of threads for all disks of a guest."""
+"""The maximum number of threads for all disks of a guest."""
 WRITES = 8
 """The number of pieces that are being written at the same time."""
 
@@ -46,9 +46,9 @@ async def copy(
     pace: Pace,
     synced: Collection[str] = (),
 ) -> int:
-    """Copy ranges of disks to the disks that are served with the same keys. Returns the number of bytes.
+    """Copy ranges of disks to the NBD exports with the same keys. Returns the number of bytes sent.
 
-    The disks are made durable, except for ``synced``, for which the target does this.
+    Flushes each disk, except those in ``synced``, which the target flushes itself.
     """
     shares = [(disk, share) for key, disk in disks.items() for share in shared_out(extents[key], THREADS)]
     # A copy can take hours. In the event loop's few threads, it would keep all other operations waiting.
@@ -63,7 +63,7 @@ async def copy(
 
 
 def shared_out(extents: Sequence[Extent], threads: int) -> list[list[Extent]]:
-    """Split ranges into pieces, and distribute them to as many threads as they can keep busy. Pure."""
+    """Split ranges into pieces and distribute them to at most ``threads`` threads (fewer if small). Pure."""
     pieces = [
         Extent(at, min(PIECE_BYTES, extent.offset + extent.length - at), True)
         for extent in extents

@@ -1,8 +1,8 @@
-"""Finds the nodes that can continue a guest from a replica, and defines the record of such a failover.
+"""Finds the nodes that can run a guest from a replica, and defines the record of such a failover.
 
-Each node publishes the newest restore points of its replicas, in the store's memory. When a node is lost, one
-write to the store gives the guest to a node with a replica, and adds a record (``Failover``). That node then
-gives the guest the replica's disks (``failover_disks``) before it starts the guest.
+Each node publishes the newest restore points of its replicas; the store keeps them in memory. When a node is
+lost, one store transaction moves the guest to a node with a replica, and adds a ``Failover`` record. That
+node then switches the guest to the replica's disks (``failover_disks``) before it starts the guest.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ KEY = "replicas"
 TTL_S = 30.0
 FOLDER = "ha/failover"
 LOCK = "rollback"
-"""The guest's lock until it has the replica's disks."""
+"""The lock that the guest has until it is switched to the replica's disks."""
 
 
 class Copy(msgspec.Struct, frozen=True, kw_only=True):
@@ -48,7 +48,7 @@ class Copy(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Failover(msgspec.Struct, frozen=True, kw_only=True):
-    """A guest that continues from a replica. Other versions read this, so fields may only be added."""
+    """The record of a guest's failover to a replica. Other versions read it, so fields may only be added."""
 
     vmid: int
     job: str
@@ -60,7 +60,7 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
     lost_s: float
     """The seconds between the restore point and the lost node's last heartbeat."""
     settled: bool = False
-    """Whether the guest has the replica's disks."""
+    """Whether the guest has been switched to the replica's disks."""
     lock: str = ""
     """The guest's lock when its node was lost."""
     guest: str = ""
@@ -72,7 +72,7 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Needs(NamedTuple):
-    """What a replica must contain to continue a guest."""
+    """What a replica must contain so that a guest can fail over to it."""
 
     guest: str
     disks: Mapping[str, str]
@@ -99,10 +99,10 @@ def uuid_of(config: GuestConfig) -> str:
 
 
 def gone_back(store: Store, config: GuestConfig) -> dict[str, str]:
-    """Return the settings that tell a guest that its disks have gone back in time: a new ``vmgenid``.
+    """Return the setting that tells a guest that its disks were rolled back: a new ``vmgenid``.
 
-    They are empty for a guest without ``vmgenid``. They are also empty while a node has a version that would
-    take the guest for another one, and remove its replica.
+    The result is empty for a guest without ``vmgenid``. It is also empty while any node runs an older
+    version, which would mistake the guest for a different one and remove its replica.
     """
     if len(config.text("vmgenid")) <= 1 or not node_versions(store).all_have(GENERATIONS):
         return {}
@@ -142,10 +142,10 @@ def needs(config: GuestConfig, shared: Collection[str]) -> Needs | None:
 
 
 def newest(needs: Needs, vmid: int, copies: Iterable[Copy]) -> Copy | None:
-    """Return the newest of these restore points that has all present disks of the guest.
+    """Return the newest of these restore points that has all of the guest's current disks.
 
-    A disk counts only if it was copied from the present volume. So a replica from before an earlier failover
-    does not count until the guest's new node has updated it.
+    A disk counts only if it was copied from the volume that the guest uses now. So a replica from before an
+    earlier failover does not count until the guest's new node has updated it.
     """
     complete = [
         copy
@@ -176,7 +176,7 @@ def copy_of(replica: Replica) -> Copy | None:
 def encode(copies: Iterable[Copy]) -> bytes:
     """Return a node's newest restore points in the form in which they are published.
 
-    There is room for thousands. If it is not enough, the oldest ones are left out.
+    The size limit allows thousands of entries. Beyond it, the oldest ones are left out.
     """
     told = sorted(copies, key=lambda copy: -copy.at)
     while len(data := zlib.compress(msgspec.msgpack.encode(told))) > VALUE_BYTES:

@@ -1,4 +1,4 @@
-"""Gives guests of lost nodes the disks of their replicas on this node, and publishes this node's replicas."""
+"""Switches guests of lost nodes to their replicas' disks on this node, and publishes this node's replicas."""
 
 from __future__ import annotations
 
@@ -34,12 +34,12 @@ log = logging.getLogger(__name__)
 
 TELL_S = 10.0
 LEAST_PAUSE_S = 1.0
-"""The shortest time between two reports of the replicas. Each one is work for all nodes."""
+"""The minimum time between two publications of the replicas, because each causes work on all nodes."""
 RETRY_S = 5.0
 
 
 class Failovers:
-    """The guests that continue from a replica on this node."""
+    """Completes the failovers of guests to their replicas on this node."""
 
     def __init__(
         self, manager: GuestManager, storages: Storages, unfinished: Unfinished, receiver: Receiver
@@ -51,7 +51,7 @@ class Failovers:
         self._copies: MemoEach[str, Replica, Copy | None] = MemoEach(lambda job, replica: _copy(replica))
 
     async def run(self) -> None:
-        """Work until cancelled."""
+        """Publish the replicas and complete pending failovers, until cancelled."""
         wake = self._receiver.replicas.changed
         watching = asyncio.create_task(self._watch(wake), name="failovers")
         next_report = 0.0
@@ -79,7 +79,7 @@ class Failovers:
             wake.set()
 
     async def _tell(self) -> None:
-        """Publish this node's replicas when they change, and repeatedly."""
+        """Publish this node's replicas if they have changed, and otherwise every ``TELL_S`` seconds."""
         replicas = await asyncio.to_thread(self._receiver.replicas.all)
         self._copies.keep_only({replica.job for replica in replicas})
         data, (told_at, told) = failover.encode(filter(None, map(self._copy, replicas))), self._told
@@ -94,7 +94,7 @@ class Failovers:
         return self._copies.of(replica.job, replica)
 
     async def _settle_all(self) -> bool:
-        """Process all records of guests on this node. Return whether nothing has to be tried again."""
+        """Process the failover records of this node's guests. Return ``False`` if any needs a retry."""
         done = True
         for record in failover.read_all(self._store):
             if self._store.read(config_path(self._store.node, record.vmid)) is None:
@@ -110,7 +110,7 @@ class Failovers:
         return done
 
     async def settle(self, vmid: int, said: TaskLog) -> None:
-        """Give a guest the disks of its replica here, if it waits for them. Raises ``KvorumError``."""
+        """Switch a guest with a pending failover to its replica's disks. Raises ``KvorumError``."""
         if not failover.pending(self._store, vmid):
             return
         async with self._manager.exclusive(vmid, "start from replica"):
@@ -144,7 +144,7 @@ class Failovers:
         after = after.edit(failover.gone_back(self._store, after))
         for line in lines:
             said.warn(line)
-        if "tpmstate0" not in point.disks:  # else it becomes another volume, without snapshots
+        if "tpmstate0" not in point.disks:  # a TPM's state may be copied to a new volume without snapshots
             after = with_earlier_points(after, replica, point, local)
         for volume in point.disks.values():
             await replicas.put_back(volume, point)

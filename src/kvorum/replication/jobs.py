@@ -34,7 +34,7 @@ class Job:
     keeps_replica: bool = False
     """Whether the removal leaves the replica at the target (``remove_job local``)."""
     rate_bytes_s: float = 0.0
-    """0 means no limit."""
+    """The speed limit; 0 means no limit."""
     points: int = 1
     """The number of restore points that the target keeps."""
     boot_test: CalendarEvent | None = None
@@ -49,7 +49,7 @@ def jobs(store: Store) -> Mapping[str, Job]:
 
 @functools.lru_cache(maxsize=1)
 def _parsed(text: str) -> Mapping[str, Job]:
-    """Cached, because the jobs are read every second, and their file changes rarely."""
+    """Parse the jobs. The result is cached, because it is needed every second and rarely changes."""
     found = (_job(section) for section in sections.parse(text))
     return MappingProxyType({job.id: job for job in found if job is not None})
 

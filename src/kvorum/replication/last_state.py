@@ -30,17 +30,17 @@ from kvorum.replication.target import Receiver, Request
 from kvorum.storage import StorageError, Storages, convert, make_last
 
 PATIENCE_S = 60.0
-"""Seconds for which a run waits for the copy of a disk. Its API call ends a little later."""
+"""How long a run waits for a disk to be copied. It is shorter than the timeout of the run's API call."""
 
 
 class LastState(msgspec.Struct, frozen=True, kw_only=True):
-    """The disks that are kept of one VM since a failure of this node. Fields may only be added."""
+    """The record of a VM's disks that are kept from before this node failed. Fields may only be added."""
 
     vmid: int
     job: str
     snapshot: str
     volumes: Mapping[str, str] = {}
-    """The volume of each disk, which has the snapshot."""
+    """The volume that holds the snapshot, for each disk."""
 
 
 class LastStates(Keeper):
@@ -103,7 +103,7 @@ class LastStates(Keeper):
     ) -> list[tuple[str, VolumeId, VolumeId]]:
         """Return the disks on this node that still have the right size.
 
-        Each one has its key, its present name, and its name as a replica's volume.
+        Each entry is the disk's key, its original name, and its name as a replica's volume.
         """
         found, number = [], record.job.partition("-")[2]
         mark = hashlib.sha256(repr(record).encode()).hexdigest()[:6]
@@ -203,7 +203,7 @@ class LastStates(Keeper):
 
 
 def _snapshot(record: Failover) -> str:
-    """Return the name of the snapshot, which has the time of the node's last heartbeat."""
+    """Return the snapshot's name, which contains the time of the node's last heartbeat."""
     return LAST_STATE + time.strftime("%Y%m%d-%H%M%S", time.gmtime(record.at + record.lost_s))
 
 

@@ -9,7 +9,7 @@ from kvorum.replication import schedule
 from kvorum.replication.jobs import Job
 
 TOLD_AT = 4
-"""The failure in a row that is notified. Earlier ones are retried within half a minute."""
+"""The number of consecutive failures that triggers a notification. Earlier ones are retried within 30 s."""
 
 
 def failed(job: Job, state: schedule.Job, node: str) -> Event | None:

@@ -14,7 +14,7 @@ from kvorum.guests.qemu.host_resources import PlainHostResources
 from kvorum.replication.serving import Endpoint
 
 OPEN_S = 20.0
-"""How long a connection stays open after a run. A run that follows starts no process."""
+"""How long a connection stays open after a run, so that the next run need not start a new process."""
 
 
 @contextlib.asynccontextmanager
@@ -23,8 +23,8 @@ async def reaching(
 ) -> AsyncIterator[Path]:
     """Serve the other node's disks ``keys`` on a Unix socket while the context is open. Yields its path.
 
-    If the other node hangs, only this process is blocked, and neither the guest nor the daemon. Raises
-    ``GuestError``.
+    If the other node hangs, only the helper process (qemu-storage-daemon) blocks, not the guest or the
+    daemon. Raises ``GuestError``.
     """
     path, secrets = folder / f"{job}.out", folder / f"{job}.out.tls"
     async with contextlib.AsyncExitStack() as stack:
@@ -50,7 +50,7 @@ class _Connection:
     path: Path
     behind: contextlib.AsyncExitStack
     ending: asyncio.Task[None] | None = None
-    """Closes the connection after a while. ``None`` during a run."""
+    """The task that closes the connection after ``OPEN_S``. ``None`` during a run."""
 
 
 class Connections:
@@ -60,7 +60,7 @@ class Connections:
         self._folder = folder
         self._open: dict[str, _Connection] = {}
         self._locks: dict[str, asyncio.Lock] = {}
-        """Held while a job's connection is opened or closed, since all have the same files."""
+        """Each job's lock for opening and closing, because successive connections use the same files."""
 
     def has(self, endpoint: Endpoint, job: str) -> bool:
         """Return whether the connection of the last run is still open, as far as this node knows."""
@@ -68,7 +68,7 @@ class Connections:
 
     @contextlib.asynccontextmanager
     async def to(self, endpoint: Endpoint, job: str) -> AsyncIterator[Path]:
-        """Serve the target's disks as ``reaching`` does. A connection of the last run is used again."""
+        """Serve the target's disks as ``reaching`` does. Reuses the last run's connection if it is open."""
         async with self._lock(job):
             connection = self._stop_ending(job)
             if connection is None or connection.endpoint != endpoint:
@@ -96,7 +96,7 @@ class Connections:
         return self._locks.setdefault(job, asyncio.Lock())
 
     def _stop_ending(self, job: str) -> _Connection | None:
-        """Return the connection of a job, and keep it open. The caller must hold the job's lock."""
+        """Return a job's connection, and cancel its delayed close. The caller must hold the job's lock."""
         connection = self._open.get(job)
         if connection is not None and connection.ending is not None:
             connection.ending.cancel()
@@ -109,5 +109,5 @@ class Connections:
 
     async def _end_later(self, job: str) -> None:
         await asyncio.sleep(OPEN_S)
-        async with self._lock(job):  # until then, a run may cancel this
+        async with self._lock(job):  # until the lock is acquired, a run may cancel this task
             await self._close(job)

@@ -4,8 +4,8 @@ The record of a replica is authoritative. A restore point exists if the record n
 written after all snapshots were made. Snapshots and volumes that no restore point needs are removed.
 
 An interrupted copy leaves partly written volumes, which need not be rolled back. The next copy writes the
-same ranges again: they are in the source's record of writes since the newest restore point, or without such a
-record, they are found by comparison.
+same ranges again: either the source's dirty bitmap has tracked them since the newest restore point, or,
+without a bitmap, they are found by comparing hashes.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ PREFIX = "replica-"
 
 
 class Known(Protocol):
-    """A guest as replication knows it."""
+    """The fields by which replication identifies a guest."""
 
     @property
     def guest(self) -> str:
@@ -28,11 +28,11 @@ class Known(Protocol):
 
     @property
     def uuid(self) -> str:
-        """The guest's SMBIOS UUID, or an empty text. It stays when the guest goes back in time."""
+        """The guest's SMBIOS UUID, or an empty text. It does not change in a rollback or failover."""
 
 
 def same_guest(one: Known, other: Known) -> bool:
-    """Return whether both are the same guest, perhaps at different times of its life."""
+    """Return whether both are the same guest, even if its ``vmgenid`` has changed in between."""
     return one.guest == other.guest or (one.uuid != "" and one.uuid == other.uuid)
 
 
@@ -41,7 +41,7 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
 
     id: str
     at: float
-    """The time of the source's clock, in Unix seconds. It is only displayed, never compared."""
+    """The time by the source's clock, in Unix seconds. It does not decide the order of a replica's points."""
     disks: Mapping[str, str]
     """The volume of each disk, by the disk's key."""
     config: str = ""
@@ -68,7 +68,7 @@ class Replica(msgspec.Struct, frozen=True, kw_only=True):
     volumes: Mapping[str, tuple[str, int]] = {}
     """The volume of each disk and its size in bytes."""
     made: tuple[str, ...] = ()
-    """All volumes that may exist."""
+    """All volumes that were reserved for this replica, and so may exist."""
     points: tuple[Point, ...] = ()
     """The restore points, the oldest first."""
 
@@ -133,8 +133,8 @@ def named(replica: Replica, id: str) -> Point | None:
 def space(replica: Replica) -> dict[str, int]:
     """Return roughly how many bytes the removal of each restore point would free, by the point's id.
 
-    Only a point itself has the data that later runs have overwritten. The newest one shares all data with the
-    volumes.
+    Removing a point frees the data that the next run overwrote, so the estimate is the amount that run sent.
+    The newest point shares all data with the volumes.
     """
     later = [each.sent for each in replica.points[1:]]
     return {each.id: size for each, size in zip(replica.points, [*later, 0], strict=True)}

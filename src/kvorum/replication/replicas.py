@@ -19,7 +19,7 @@ from kvorum.replication.replica import Point, Replica
 
 
 class ReplicationError(KvorumError):
-    """A guest could not be replicated. The sentence says why."""
+    """A guest could not be replicated. The message says why."""
 
 
 class Volumes(ABC):
@@ -29,9 +29,9 @@ class Volumes(ABC):
     async def make(
         self, vmid: int, storage: str, rest: str, size_bytes: int, reserve: Callable[[str], None]
     ) -> str:
-        """Make an empty volume and return its name, which ends with ``rest``.
+        """Create an empty volume and return its name, which ends with ``rest``.
 
-        ``reserve`` is called with the name before anything is made. It blocks.
+        ``reserve`` is called with the name before the volume is created, and may block.
         """
 
     @abstractmethod
@@ -64,10 +64,10 @@ class Volumes(ABC):
 
 
 class OpenVolumes(ABC):
-    """Volumes that a process has open for writing, and whose snapshots it makes itself."""
+    """Volumes that a process has open for writing, so that this process must take their snapshots."""
 
     keys: frozenset[str]
-    """The keys of their disks."""
+    """The keys of the disks that are open."""
 
     @abstractmethod
     async def snapshot(self, keys: Collection[str], name: str) -> None:
@@ -104,7 +104,7 @@ class Replicas:
         self._held: Counter[tuple[str, str]] = Counter()
         """The number of readers of each restore point, by job and id."""
         self._written: dict[str, Replica] = {}
-        """The records that this object has written. A run needs its record many times."""
+        """A cache of the records that this object has written, because a run needs its record many times."""
 
     def read(self, job: str) -> Replica | None:
         """Return the record of a job. Raises ``ReplicationError`` if it can't be read. Blocks."""
@@ -125,7 +125,7 @@ class Replicas:
         return [each for _, each in read_all(self._folder, Replica) if isinstance(each, Replica)]
 
     async def is_ready(self, guest: Replica, disks: Mapping[str, Disk]) -> bool:
-        """Return whether ``begin`` will change no volume, so that they may stay open."""
+        """Return whether ``begin`` will leave all volumes unchanged, so that they may stay open."""
         found = await self.current(guest.job)
         if found is None or guest.job not in self._tidied or not _is_of(found, guest):
             return False
@@ -220,7 +220,7 @@ class Replicas:
         return after
 
     async def clean_up(self, job: str, inside: OpenVolumes | None = None) -> None:
-        """Remove what no restore point needs since the last ``complete``. Raises ``KvorumError``.
+        """Remove the snapshots and volumes made obsolete by the last ``complete``. Raises ``KvorumError``.
 
         If this is interrupted, the next ``begin`` does it.
         """
@@ -269,7 +269,7 @@ class Replicas:
         await self._volumes.roll_back(volume, point.snapshot)
 
     async def forget_sizes(self, job: str) -> None:
-        """Record that volumes were rolled back, perhaps to a smaller size, which the next run corrects."""
+        """Reset the recorded sizes, because a rollback may shrink volumes. The next run corrects them."""
         now = await self.current(job)
         if now is not None:
             volumes = {key: (volume, 0) for key, (volume, _) in now.volumes.items()}
@@ -333,7 +333,7 @@ def _is_of(found: Replica, guest: Replica) -> bool:
 
 
 def _rest(job: str, key: str) -> str:
-    """Return the end of the name for a disk's new volume."""
+    """Return the name suffix for a disk's new volume, such as ``replica-0-scsi0-1f2e3d``."""
     return f"{core.PREFIX}{job.partition('-')[2]}-{key}-{secrets.token_hex(3)}"
 
 

@@ -1,4 +1,4 @@
-"""Checks the requirements of replication: storages that can keep replicas, and no jobs without a guest."""
+"""Checks that a job's storages can hold replicas, and that no job outlives its guest."""
 
 from __future__ import annotations
 

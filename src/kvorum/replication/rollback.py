@@ -1,8 +1,8 @@
-"""Rolls a guest that is off back to a restore point on its replication target.
+"""Rolls a stopped guest back to a restore point on its replication target.
 
-Only blocks that differ are fetched. Before that, a run keeps the present disks as a restore point. The
-guest's configuration and snapshots stay. While its disks are only partly restored, the guest is locked
-(``rollback``), and the same command can be repeated.
+Only blocks that differ are fetched. Before that, a replication run saves the current disks as a new restore
+point. The guest keeps its configuration and snapshots. While its disks are only partly restored, the guest is
+locked (``rollback``), and the same command can be repeated.
 """
 
 from __future__ import annotations
@@ -126,7 +126,7 @@ class Rollback:
                 yield {key: PointDisk(key, path) for key in nodes}
 
     async def _wanted(self, job: Job, ours: PointDisk, theirs: PointDisk) -> list[Extent]:
-        """Return what must be fetched of a disk. Raises ``ReplicationError`` if the disk is too small."""
+        """Return the ranges of a disk to fetch. Raises ``ReplicationError`` if the disk is too small."""
         present, then = await asyncio.to_thread(lambda: (size_of(ours), size_of(theirs)))
         if present < then:
             raise ReplicationError(

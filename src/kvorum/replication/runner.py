@@ -45,7 +45,7 @@ class JobLog:
         self.line(f"WARN: {text}")
 
     def progress(self, fraction: float, text: str = "") -> None:
-        """Does nothing, because no client follows it."""
+        """Does nothing, because no client shows the progress of a run."""
 
 
 class _Run(NamedTuple):
@@ -67,12 +67,12 @@ class _Run(NamedTuple):
 
 
 class Runner:
-    """All jobs of this node."""
+    """Runs the replication jobs of this node."""
 
     arrived: Callable[[Job], Awaitable[None]] | None = None
     """Called instead of removing the replica when a guest has moved to its job's target."""
     tell: Callable[[notifications.Event], Awaitable[None]] | None = None
-    """Called with the event of a job that keeps failing."""
+    """The callback that sends the notification about a job that keeps failing."""
 
     def __init__(self, store: Store, sender: Sender, receiver: Receiver, points: PointsInTime) -> None:
         self._store = store
@@ -84,9 +84,9 @@ class Runner:
         self._runs: dict[str, asyncio.Task[Ended]] = {}
         self._woken = asyncio.Event()
         self._next: dict[str, asyncio.Future[_Run | None]] = {}
-        """The next run of each job that somebody waits for. ``None`` if the job was removed before it."""
+        """A future for each awaited next run, by job. Its result is ``None`` if the job is removed first."""
         self._present = frozenset[str]()
-        """The nodes that could be reached when ``_look_for_targets`` last looked."""
+        """The nodes that were reachable at the last call of ``_look_for_targets``."""
 
     def status(self, id: str) -> dict[str, object]:
         """Return the state of a job on this node, with the API's names."""
@@ -107,7 +107,7 @@ class Runner:
         return self._logs[id].lines if id in self._logs else []
 
     def run_now(self, id: str) -> None:
-        """Start a job as soon as possible. Raises ``KvorumError`` if it is no enabled job of this node."""
+        """Start a job as soon as possible. Raises ``KvorumError`` unless it is enabled on this node."""
         before = self._runs.get(id)
         self._configure()
         if id not in self._state.jobs or self._state.jobs[id].removed:
@@ -229,7 +229,7 @@ class Runner:
         return ended
 
     async def _send(self, job: Job, said: JobLog) -> Sent:
-        """Run a job until it ends or its target leaves the cluster. A connection would fail minutes later."""
+        """Run a job, but stop if its target leaves the cluster: the connection would take minutes to fail."""
 
         async def until_left() -> None:
             was_online = False

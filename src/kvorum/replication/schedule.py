@@ -1,8 +1,8 @@
 """Decides when replication jobs run.
 
-This is pure: ``step(state, event)`` returns the next state and the jobs to start. Each job runs only once at
-a time. A job that becomes due during its own run starts again when that run has ended. If more jobs are due
-than may run at once, the one that has waited longest is first.
+This is pure: ``step(state, event)`` returns the next state and the jobs to start. A job never runs twice at
+the same time. A job that becomes due during its own run starts again when that run has ended. If more jobs
+are due than may run at once, the one that has waited longest is first.
 
 If another operation is using the guest, the job waits 5 s. A failed job is repeated after 5 s, and the pause
 doubles after each failure, up to five minutes. When its target is back, it is repeated at once, and the
@@ -23,7 +23,7 @@ FIRST_RETRY_S = 5.0
 LONGEST_RETRY_S = 300.0
 MOST_AT_ONCE = 4
 AFTER_REQUEST_S = 1.0
-"""No scheduled run starts this soon after a requested one. A migration needs that time to hold the guest."""
+"""The pause between a requested run and the next scheduled one, so that a migration can lock the guest."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,11 +35,11 @@ class Job:
     """The time of the next run, or ``None`` for never."""
     running: bool = False
     asked: bool = False
-    """A requested run waits for its start."""
+    """Whether a requested run is waiting to start."""
     on_request: bool = False
-    """A request started the newest run, and not the schedule."""
+    """Whether the latest run was started by a request rather than by the schedule."""
     removed: bool = False
-    """The job was removed or disabled during its present run."""
+    """Whether the job was removed or disabled during its current run."""
     last_try: float = 0.0
     last_sync: float = 0.0
     """The time of the newest restore point."""
@@ -92,7 +92,7 @@ class Ended:
     sync: float = 0.0
     error: str = ""
     busy: bool = False
-    """Whether it did not start because another operation was using the guest. This is no failure."""
+    """Whether the run could not start because another operation was using the guest. Not a failure."""
 
 
 Event = Configured | Tick | Asked | TargetBack | Ended
@@ -162,7 +162,7 @@ def _pause(job: Job) -> float:
 
 
 def _retry(job: Job) -> float:
-    """Return the earliest time for a failed job."""
+    """Return the earliest time at which a failed job is retried, or 0 if it has not failed."""
     return job.last_try + _pause(job) if job.failures else 0.0
 
 

@@ -21,7 +21,7 @@ SNAPSHOT_S = 110.0
 RECEIVE_BYTES = 4 << 20
 """The size of the buffer for received data, so that the source needn't wait while this node is busy."""
 _RCVBUFFORCE = 33
-"""``SO_RCVBUFFORCE``, which Python does not have: root may exceed the system's limit."""
+"""``SO_RCVBUFFORCE``, which Python does not define. It lets root exceed the system's buffer limit."""
 
 Nodes = Mapping[str, Mapping[str, object]]
 """The served disks: a block node for each disk's key."""

@@ -1,4 +1,4 @@
-"""Sends a point in time of a guest's disks to the target of a replication job."""
+"""Sends a point-in-time copy of a guest's disks to the target of a replication job."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ COMPARED_BYTES = 256 << 20
 """The size of the range whose digests are requested at once."""
 CALL_S = 120.0
 BROKEN_S = 10.0
-"""A connection of the last run that has broken since fails within this time."""
+"""The time within which a reused connection fails if it has broken since the last run."""
 MIB = 1 << 20
 
 
@@ -71,9 +71,9 @@ class Sender:
         await self._connections.close()
 
     async def run(self, job: Job, log: TaskLog, *, beside: str = "") -> Sent:
-        """Make a restore point on the job's target. Raises ``KvorumError``, while the guest keeps running.
+        """Make a restore point on the job's target. Raises ``KvorumError``; the guest keeps running.
 
-        The restore point ``beside`` is kept in any case.
+        The restore point with the id ``beside`` is kept even if it would expire.
         """
         config = self._manager.registry.config(job.vmid)
         disks = replicated(config, self._storages)
@@ -112,7 +112,7 @@ class Sender:
         return Sent(point.at, total, point.id)
 
     async def _newest(self, job: Job) -> str:
-        """Return the target's newest restore point, or an empty text."""
+        """Return the id of the target's newest restore point, or "" if there is none."""
         return str(await self.call(job, "newest") or "")
 
     async def _begin(

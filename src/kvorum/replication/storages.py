@@ -1,4 +1,4 @@
-"""Stores replicas on this node's storage of the same name as on the source, in a format with snapshots."""
+"""Stores replicas in a format with snapshots, on the local storage with the same name as the source's."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ LAST_STATE = "last-state-"
 
 
 class StorageVolumes(Volumes):
-    """Volumes by their ids, such as ``local:100/vm-100-replica-0-scsi0-1f2e3d.qcow2``."""
+    """Implements ``Volumes`` on real storages.
+
+    A volume is named by its id, such as ``local:100/vm-100-replica-0-scsi0-1f2e3d.qcow2``.
+    """
 
     def __init__(self, storages: Storages, store: Store) -> None:
         self._storages = storages

@@ -1,8 +1,8 @@
-"""Continues a guest of a lost node on this node, from its newest restore point.
+"""Takes over a guest from a lost node, using its newest restore point on this node.
 
-The replica's volumes become the guest's disks and keep their names. One write to the store moves the
-configuration and names the volumes. This write is decisive: the record of the replica is removed only after
-it, and volumes that a configuration names are never removed with a replica.
+The replica's volumes become the guest's disks and keep their names. One store transaction moves the
+configuration and writes the volumes into it. That transaction is the commit point: the replica's record is
+removed only afterwards, and removing a replica never removes a volume that a configuration refers to.
 """
 
 from __future__ import annotations
@@ -114,7 +114,7 @@ async def raw_tpm_state(
 def taken_over(
     config: GuestConfig, replica: Replica, point: Point, local: Callable[[Disk], bool]
 ) -> tuple[GuestConfig, list[str]]:
-    """Return the configuration with the restore point's volumes, and a sentence for each missing part.
+    """Return the configuration with the restore point's volumes, and a warning for each missing part.
 
     ``local`` returns whether a disk was only on the lost node. Pure.
     """

@@ -31,14 +31,14 @@ log = logging.getLogger(__name__)
 BLOCK_BYTES = 64 << 10
 CLOSE_S = 10.0
 OPEN_S = 20.0
-"""How long the volumes stay open after a run. A run that follows starts no processes."""
+"""How long the volumes stay open after a run, so that the next run need not start new processes."""
 LEAVING_TRIES = 600
 DIGEST_BYTES = 16
 """The number of bytes of a block's SHA-256 that are compared."""
 
 
 class Request(msgspec.Struct, frozen=True, kw_only=True):
-    """What a source wants to send."""
+    """The source's request to begin a run, with the disks that it wants to send."""
 
     job: str
     vmid: int
@@ -79,7 +79,7 @@ class Receiver:
         self._opened = set[str]()
         """The jobs whose present run has opened the volumes. Its data may not be durable yet."""
         self._after: dict[str, asyncio.Task[None]] = {}
-        """What remains to be done after the last run of each job."""
+        """The task that cleans up and later closes the volumes, for each job's last run."""
         self._completed_at: dict[str, float] = {}
         self._locks: dict[str, asyncio.Lock] = {}
         self.before_first: Callable[[Request], Awaitable[None]] | None = None
@@ -148,8 +148,8 @@ class Receiver:
     async def show(self, job: str, point: str) -> Endpoint:
         """Serve a restore point for reading until ``end`` or the next run. Raises ``KvorumError``.
 
-        The guest must be off. Its writes since the newest restore point are then not recorded, so the next
-        run compares the volumes, whatever they contain.
+        Serving may roll the volumes back, so the guest must be off. No dirty bitmap tracks its writes then,
+        so the next run compares the volumes with its disks and corrects them, whatever they contain.
         """
         async with self.alone(job):
             await self._check_replica(job)
@@ -162,7 +162,7 @@ class Receiver:
                 volume = VolumeId.parse(name)
                 reading = self._storages.of(volume).reading(volume, found.snapshot)
                 source = await stack.enter_async_context(reading)
-                if source.snapshot:  # the snapshot is inside the image, where no server finds it
+                if source.snapshot:  # the NBD server can't export an internal snapshot, so roll back to it
                     await self.replicas.put_back(name, found)
                 nodes[key] = storage_daemon.node(source)
             await serve_here(stack, self._run / f"{job}.nbd", nodes)
@@ -176,7 +176,7 @@ class Receiver:
     async def complete(
         self, job: str, point: str, at: float, config: str, sent: int = 0, beside: str = ""
     ) -> Replica:
-        """Make a restore point of what was sent. The point ``beside`` is kept in any case.
+        """Make a restore point of what was sent. The point ``beside`` is kept even if it would expire.
 
         Expired restore points are removed afterwards, before anything else is done with the replica. Raises
         ``KvorumError``.
@@ -224,7 +224,7 @@ class Receiver:
             await self.replicas.remove(job)
 
     async def close(self) -> None:
-        """Stop serving all volumes, after what is being done with them."""
+        """Stop serving all volumes. Waits up to ``CLOSE_S`` per job for an operation in progress."""
         for job in {*self._serving, *self._after}:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(CLOSE_S), self.alone(job):
@@ -233,9 +233,9 @@ class Receiver:
 
     @contextlib.asynccontextmanager
     async def alone(self, job: str, *, while_served: bool = False) -> AsyncIterator[None]:
-        """Reserve a job's replica, and stop serving its volumes.
+        """Hold the lock of a job's replica, and stop serving its volumes.
 
-        ``while_served``: they stay open if the source of the job has them open.
+        With ``while_served``, volumes that are being served to the job's source for writing stay open.
         """
         async with self._lock(job):
             self._stop_waiting(job)
@@ -247,7 +247,7 @@ class Receiver:
         return self._locks.setdefault(job, asyncio.Lock())
 
     def _stop_waiting(self, job: str) -> None:
-        """Don't close the volumes after a while. Only the owner of the job's lock may call this."""
+        """Cancel the delayed closing of the volumes. The caller must hold the job's lock."""
         if (after := self._after.pop(job, None)) is not None:
             after.cancel()
 
@@ -277,8 +277,8 @@ class Receiver:
     async def _check_replica(self, job: str) -> Replica | None:
         """Return the record of a job.
 
-        Raises ``ReplicationError`` if the guest has continued from the replica, because the volumes are then
-        its disks.
+        Raises ``ReplicationError`` if the guest has failed over to the replica, because the volumes are then
+        the guest's disks.
         """
         replica = await self.replicas.current(job)
         file = self._store.read(config_path(self._store.node, replica.vmid)) if replica else None

@@ -242,7 +242,7 @@ def _check_right(ctx: Context, vmid: int) -> None:
 
 
 def _check_disks(ctx: Context, vmid: int, home: str, target: str) -> None:
-    """Raise ``KvorumError`` if the target could not keep a disk of the guest."""
+    """Raise ``KvorumError`` if the guest has no disk to replicate, or the target can't store one of them."""
     file, storages = ctx.store.read(config_path(home, vmid)), ctx.service(Storages)
     disks = replicated(GuestConfig.parse(vmid, file.text if file else ""), storages)
     if not disks:

@@ -79,7 +79,7 @@ async def points(ctx: Context, p: ReplicationId) -> list[Row]:
     commands=(Command("pvesr rollback", "id", "point"),),
 )
 async def roll_back(ctx: Context, p: RollbackParameters) -> Work:
-    """Put the disks of a VM that is off back to a restore point."""
+    """Roll the disks of a stopped VM back to a restore point."""
     job, who = _job(ctx, p.id), ctx.identity.name
     path = f"/vms/{job.vmid}"
     if not (ctx.allowed(path, "VM.Snapshot") or ctx.allowed(path, "VM.Snapshot.Rollback")):
@@ -107,7 +107,7 @@ async def roll_back(ctx: Context, p: RollbackParameters) -> Work:
     commands=(Command("pvesr clone", "id", "newid"),),
 )
 async def clone_point(ctx: Context, p: CloneParameters) -> Work:
-    """Make a VM without network from a restore point that this node keeps."""
+    """Create a VM without network access from a restore point on this node."""
     vmid = p.id.partition("-")[0]
     if not ctx.allowed(f"/vms/{vmid}", "VM.Clone"):
         raise PermissionDenied(f"Permission check failed (/vms/{vmid}, VM.Clone)")

@@ -51,7 +51,7 @@ async def newest(ctx: Context, p: ReplicaPath) -> str:
 
 @method("POST", f"{_PATH}/record", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def record(ctx: Context, p: ReplicaPath) -> dict[str, object] | None:
-    """Return what this node keeps of a job."""
+    """Return the record of a job's replica on this node, if there is one."""
     receiver = ctx.service(Receiver)
     async with receiver.alone(p.id):  # a migration may use the volumes next, so they must be closed
         found = await receiver.replicas.current(p.id)
@@ -82,7 +82,7 @@ def point_rows(replica: Replica | None) -> list[dict[str, object]]:
 
 @method("POST", f"{_PATH}/begin", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def begin(ctx: Context, p: BeginParameters) -> dict[str, object]:
-    """Make the volumes of a replica ready."""
+    """Prepare the volumes of a replica for a run."""
     try:
         request = msgspec.json.decode(p.request, type=Request)
     except msgspec.MsgspecError as error:
@@ -108,7 +108,7 @@ async def open_volumes(ctx: Context, p: ReplicaPath) -> dict[str, object]:
 
 @method("POST", f"{_PATH}/complete", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def complete(ctx: Context, p: CompleteParameters) -> None:
-    """Make what was sent a restore point."""
+    """Create a restore point from the data that was sent."""
     await ctx.service(Receiver).complete(p.id, p.point, p.at, p.config, p.sent, p.beside)
 
 
@@ -121,5 +121,5 @@ async def show(ctx: Context, p: PointParameters) -> dict[str, object]:
 
 @method("POST", f"{_PATH}/end", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def end(ctx: Context, p: ReplicaPath) -> None:
-    """End what is served."""
+    """Stop serving the volumes or the restore point."""
     await ctx.service(Receiver).end(p.id)

@@ -172,7 +172,7 @@ async def replicas(ctx: Context, p: NodePath) -> list[Row]:
     commands=(Command("pvesr take-over", "id"),),
 )
 async def take_over_guest(ctx: Context, p: TakeOverParameters) -> Work:
-    """Move a VM whose node is lost to this node, as it was at its newest restore point."""
+    """Move a VM from a lost node to this node, in the state of its newest restore point."""
     vmid = p.id.partition("-")[0]
     for privilege in ("VM.Replicate", "VM.Migrate"):
         if not ctx.allowed(f"/vms/{vmid}", privilege):
@@ -203,7 +203,7 @@ async def take_over_guest(ctx: Context, p: TakeOverParameters) -> Work:
     commands=(Command("pvesr boot-test", "id"),),
 )
 async def boot_test(ctx: Context, p: NodeJob) -> Work:
-    """Test whether the newest restore point that this node keeps boots, as a VM without network."""
+    """Test whether the newest restore point on this node boots. The test VM has no network."""
     _check_right(ctx, one(ctx, p.id))
     tests = ctx.service(BootTests)
     if why := await tests.lacking(p.id):
