@@ -1,1 +1,1 @@
-"""The commands, thin: a generated table says what there is, pvedaemon does the work."""
+"""The command-line programs: thin clients that look a command up in a generated table and call pvedaemon."""

@@ -7,7 +7,7 @@
 - An option may be shortened to any unique prefix, and letter case does not matter.
 - A positional argument may also be given as an option.
 - ``--password`` without a value asks for the password.
-- Web pages turn ``--`` into a longer dash. It counts as ``--`` before the name of an option.
+- A typographic dash before an option's name counts as ``--``, because web pages turn ``--`` into one.
 
 The daemon validates the values, for commands and all other clients.
 """
@@ -62,10 +62,10 @@ _LISTS = frozenset((
     "nodes", "privs", "resources", "revert", "roles", "slaves", "tags", "targetstorage", "tokens", "users",
     "vms",
 ))  # fmt: skip
-"""Texts that are lists: a repeated option adds to the list."""
+"""The string parameters that hold comma-separated lists. Repeating such an option appends to its list."""
 PASSWORDS = ("password", "server-password")
 TYPED = "\0"
-"""The value of ``--password`` without a value: the user types it."""
+"""The placeholder for a ``--password`` that was given without a value. The user is then prompted for it."""
 _LONG_DASHES = "\u2012\u2013\u2014\u2015\u2212"
 
 
@@ -127,7 +127,7 @@ def _is_option(method: MethodEntry, word: str) -> bool:
 
 
 def _is_known(method: MethodEntry, word: str) -> bool:
-    """Returns whether a word is an option that the method or every command has, and no value."""
+    """Returns whether a word names one of the method's options or a common option, rather than a value."""
     name = word.lstrip("-").partition("=")[0]
     return word.startswith("-") and (name in _COMMON or method.parameter(name) is not None)
 
@@ -173,7 +173,7 @@ def _value(method: MethodEntry, name: str, rest: list[str], about: str) -> str:
 
 
 def _put(given: Given, parameter: Parameter, name: str, value: str) -> None:
-    """Store the value of an option. If it was given before, add to a list, or else replace the value."""
+    """Store the value of an option. A repeated option appends to a list, and replaces any other value."""
     if parameter.type == "boolean":
         value = "1" if value.lower() in _TRUE else "0" if value.lower() in _FALSE else value
     present = given.parameters.get(name)
@@ -193,7 +193,7 @@ def _present(
     about: str,
     known: Iterable[str] = (),
 ) -> Presentation:
-    """Parse an option that every command accepts. Raises ``UsageFailure`` if it is none."""
+    """Parse an option that every command accepts. Raises ``UsageFailure`` for any other option."""
     if name == "output-format":
         text = value if value is not None else rest.pop(0) if rest else ""
         if text not in FORMATS:

@@ -1,4 +1,4 @@
-"""Asks the user at the terminal for passwords, which must not be in arguments, and for confirmations."""
+"""Prompts the user for confirmations, and for passwords, which must not appear on the command line."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ class NotConfirmed(CommandFailure):
 
 
 def missing_answers(method: MethodEntry, given: Given, read: Read | None = None) -> dict[str, str]:
-    """Ask for every missing parameter that has a question.
+    """Prompt for every missing parameter that declares a prompt (``ask``).
 
     An optional parameter is asked for only if it lists alternatives (``unless``) and none of them was given.
-    Raises ``UsageFailure`` if there is nobody to ask, or if the repeated answer differs.
+    Raises ``UsageFailure`` if the input has ended, or if a password and its repetition differ.
     """
     wanted = [p for p in method.parameters.values() if p.ask and p.name not in given and _lacking(p, given)]
     return {parameter.name: _answer(parameter, given, read or _read) for parameter in wanted}
@@ -30,10 +30,10 @@ def missing_answers(method: MethodEntry, given: Given, read: Read | None = None)
 def confirmed_values(
     method: MethodEntry, given: Given, client: Client, read: Read | None = None
 ) -> dict[str, str]:
-    """Propose a value for every missing parameter that needs a confirmation.
+    """Fetch a value for each missing parameter that declares ``confirm``, and ask the user to accept it.
 
-    Without a terminal, nothing is proposed, and the method reports the missing parameter. Raises
-    ``NotConfirmed`` if the answer is not yes, and like the call that returns the value.
+    Without a terminal, nothing is fetched, and the method reports the missing parameter. Raises
+    ``NotConfirmed`` if the user declines, and the errors of ``Client.call``.
     """
     found: dict[str, str] = {}
     for parameter in method.parameters.values():
@@ -94,7 +94,7 @@ def _filled(text: str, values: Given) -> str:
 
 
 def _read(question: str) -> str:
-    """Read one line, without showing it at a terminal, or else from stdin."""
+    """Read one line: without echo at a terminal, and otherwise from stdin."""
     if sys.stdin.isatty():
         from getpass import getpass
 

@@ -13,12 +13,12 @@ from kvorum.cli.failures import UsageFailure
 
 Parameters = Mapping[str, str | list[str]]
 _PLACE = "/var/tmp"  # noqa: S108  # the files in it are in private folders
-"""Backups are large, and /tmp is often in memory."""
+"""The directory for temporary files. It is not /tmp, because backups are large and /tmp is often a tmpfs."""
 
 
 @contextmanager
 def read_backup(parameters: Parameters) -> Iterator[dict[str, str | list[str]]]:
-    """Yields the parameters of a restore with a file that has the content of standard input.
+    """Copies standard input to a temporary file, and yields the parameters with that file as ``archive``.
 
     Raises ``UsageFailure`` if standard input is a terminal.
     """
@@ -34,7 +34,7 @@ def read_backup(parameters: Parameters) -> Iterator[dict[str, str | list[str]]]:
 def write_backup(parameters: Parameters, run: Callable[[Parameters], int]) -> int:
     """Let ``run`` back up one guest to a temporary folder, and write the archive to standard output.
 
-    Returns the exit status. Raises ``UsageFailure`` if that is not possible.
+    Returns the exit status. Raises ``UsageFailure`` unless exactly one VM is given and stdout is redirected.
     """
     others = {name: value for name, value in parameters.items() if name not in ("stdout", "storage")}
     if len(parameters.get("vmid", ())) != 1:

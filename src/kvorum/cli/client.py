@@ -137,7 +137,7 @@ def _unchunk(body: bytes) -> bytes:
 def _data(code: int, reason: str, body: bytes) -> object:
     """Returns the answer's ``data``, or raises ``CallRefused``.
 
-    The reason phrase replaces a missing message.
+    If an error's body has no message, the HTTP reason phrase is used.
     """
     try:
         content = json.loads(body) if body.strip() else {}

@@ -100,9 +100,9 @@ def script(table: Mapping[str, Any]) -> str:
 
 
 def _array(name: str, content: Mapping[str, str]) -> str:
-    """Returns a bash associative array. Its keys and values are words from the table, without quotes.
+    """Returns a bash associative array. Keys and values come from the table and contain no quotes.
 
-    It is global (-g), since bash-completion reads the file inside a function.
+    The array is global (-g), since bash-completion reads the file inside a function.
     """
     lines = "".join(f"    ['{key}']='{value}'\n" for key, value in sorted(content.items()))
     return f"declare -gA {name}=(\n{lines})\n"

@@ -17,10 +17,11 @@ _TAKEN = b"OK"
 
 
 def talk(daemon: Path, path: str, offer: object, escape: str = "") -> int:
-    """Connect the offered console to standard input and output; returns the exit status.
+    """Connect a guest's console to standard input and output; returns the exit status.
 
-    ``escape`` is the character that ends a terminal, such as ``^O``, or ``none``.
-    Raises ``CommandFailure`` with the reason if the other side ends it with an error.
+    ``offer`` is the API's answer with the console's port and ticket. ``escape`` is the character that ends a
+    terminal session, such as ``^O``, or ``none``. Raises ``CommandFailure`` with the reason if the server
+    closes the connection with an error.
     """
     if not isinstance(offer, dict):
         raise CommandFailure("pvedaemon returned no console")
@@ -59,7 +60,7 @@ def escape_character(text: str) -> bytes:
 
 
 def framed(keys: bytes) -> bytes:
-    """Returns input in the protocol of terminal clients."""
+    """Returns keyboard input as a message of the terminal protocol: ``0:LENGTH:DATA``."""
     return b"0:%d:%s" % (len(keys), keys)
 
 

@@ -77,7 +77,7 @@ def build(methods: Iterable[Method]) -> dict[str, Any]:
 
 
 def _check_confirmations(entries: Mapping[str, Any]) -> None:
-    """Raise ``ValueError`` if a proposed value comes from an unknown method or parameter."""
+    """Raise ``ValueError`` if a parameter's ``confirm`` refers to an unknown method or parameter."""
     for key, entry in entries.items():
         for name, parameter in entry.get("parameters", {}).items():
             if (confirm := parameter.get("confirm")) is None:

@@ -1,7 +1,7 @@
 """The errors that end a command.
 
 CommandFailure              exit status 255, with its text on stderr
-├── UsageFailure            the command line is invalid; the usage follows the sentence
+├── UsageFailure            the command line is invalid; the usage is printed after the message
 ├── DaemonSilent            pvedaemon can't be reached, or stopped during an answer
 └── CallRefused             the API answered with an error
 """
@@ -30,7 +30,7 @@ class DaemonSilent(CommandFailure):
 
 
 class CallRefused(CommandFailure):
-    """An error of the API: its HTTP status, its sentence, and a sentence for each wrong parameter."""
+    """An error of the API: its HTTP status, its message, and a message for each invalid parameter."""
 
     def __init__(self, code: int, message: str, errors: Mapping[str, str] | None = None) -> None:
         self.code = code
@@ -45,7 +45,7 @@ class CallRefused(CommandFailure):
 
 
 def meant(word: str, known: Iterable[str], prefix: str = "--") -> str:
-    """Returns the question for a misspelled word, such as ``; did you mean --memory?``, or ""."""
+    """Returns a suggestion for a misspelled word, such as ``; did you mean --memory?``, or ""."""
     from difflib import get_close_matches
 
     near = get_close_matches(word, known, 1, 0.7)

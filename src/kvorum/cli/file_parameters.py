@@ -1,6 +1,6 @@
 """Converts parameters that name local files.
 
-The daemon runs in another directory than the command, so each path must be absolute.
+The daemon does not share the command's working directory, so each path must be absolute.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from kvorum.cli.client import quote
 from kvorum.cli.failures import UsageFailure
 
 _FROM_FILE = {("qm", "sshkeys"), ("pvenode", "certificates"), ("pvenode", "key")}
-"""Parameters whose value is the content of the file."""
+"""Parameters for which the user names a file and the API expects the file's content."""
 _ENCODED = {("qm", "sshkeys")}
 """Parameters whose content the API expects percent-encoded."""
 _FILES = {
@@ -55,7 +55,7 @@ def contents(program: str, parameters: Mapping[str, str | list[str]]) -> dict[st
 
 def _content(name: str, value: str) -> str:
     """Returns a file's text. Windows programs write UTF-16 with a byte-order mark, or Windows-1252."""
-    from kvorum.core import plain_text  # only for the few commands that read a file, because it takes time
+    from kvorum.core import plain_text  # imported late: it is slow to load, and few commands read a file
 
     try:
         text = plain_text.decode(Path(value).expanduser().read_bytes())
@@ -70,8 +70,11 @@ def _absolute(name: str) -> str:
 
 
 def _file_or_volume(name: str) -> str:
-    """A name with a colon is the id of a volume, unless a file with this name exists."""
+    """Returns a volume id or ``-`` unchanged, and any other name as an absolute path.
+
+    A name with a colon is a volume id, unless a file with this name exists.
+    """
     path = _absolute(name)
     if name == "-":
-        return name  # standard input, as users know it
+        return name  # the usual name for standard input
     return name if ":" in name and not os.path.lexists(path) else path

@@ -20,7 +20,7 @@ from kvorum.cli.stream import NoStream, task_events
 FIRST_PAUSE_S = 0.02
 LONGEST_PAUSE_S = 0.5
 DAEMON_RESTART_S = 30.0
-"""Seconds for which the daemon may be away (for an upgrade or a join) before the command gives up."""
+"""Seconds for which the daemon may be unreachable (for an upgrade or a join) before the command gives up."""
 LINES_A_CALL = 500
 
 OK, FAILED, LEFT = 0, 255, 130
@@ -49,9 +49,9 @@ def follow(
 ) -> int:
     """Print the lines of a task to stdout, or to ``lines``, and return the exit status.
 
-    With ``quiet``, only errors are printed, to stderr.
-    The status is 0 if the task succeeded (with or without warnings), 255 if it failed, and 130 if the user
-    left it running. Raises ``DaemonSilent`` if the daemon is away for longer than ``DAEMON_RESTART_S``.
+    With ``quiet``, only errors are printed, to stderr. The status is 0 if the task succeeded (with or without
+    warnings), 255 if it failed, and 130 if the user left it running. Raises ``DaemonSilent`` if the daemon is
+    unreachable for longer than ``DAEMON_RESTART_S``.
     """
     watched = _Watched(client, upid, pause, lines or sys.stdout)
     with _bar() as bar:
@@ -76,7 +76,7 @@ def _end(status: str) -> int:
 
 
 class _Watched:
-    """One task, and the number of lines that were printed."""
+    """Follows one task, and remembers how many of its log lines were printed."""
 
     def __init__(self, client: Client, upid: str, pause: Callable[[float], None], lines: TextIO) -> None:
         parts = upid.split(":")

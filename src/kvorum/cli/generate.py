@@ -1,7 +1,7 @@
-"""``python -m kvorum.cli.generate`` writes all files that depend on the declarations. ``--check`` compares.
+"""``python -m kvorum.cli.generate`` writes all files that are generated from the declared methods.
 
 These are commands.json, the bash completion, the OpenAPI document, and in a repository also docs/api and
-docs/reference/commands.md.
+docs/reference/commands.md. With ``--check``, it only reports the files that are out of date.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Commands that run in their own process, since they must work without pvedaemon.
+"""Commands that a local function implements, instead of a single call of the API.
 
-Each is a function that returns the whole text. It is imported only when it is called. In the table of
-commands, the method of such a command has the verb ``LOCAL`` and the path ``module:function``.
+Some of them, such as ``pvecm status``, must work without pvedaemon. Each function returns the command's whole
+output, and is imported only when it is called. In the table of commands, the method of such a command has the
+verb ``LOCAL`` and the path ``module:function``.
 """
 
 from __future__ import annotations
@@ -14,14 +15,14 @@ VERB = "LOCAL"
 
 
 class LocalCommand(NamedTuple):
-    """A command whose text is the result of ``module:function``, which takes its ``parameters``."""
+    """A local command. ``source`` is the ``module:function`` that returns its output for its parameters."""
 
     name: str
     summary: str
     source: str
     arguments: tuple[str, ...] = ()
     parameters: Mapping[str, Mapping[str, object]] = MappingProxyType({})
-    """In the format of the table of commands."""
+    """The command's parameters, in the format of ``commands.json``."""
 
 
 LOCAL: tuple[LocalCommand, ...] = (
@@ -66,7 +67,7 @@ LOCAL: tuple[LocalCommand, ...] = (
 
 
 def text(source: str, parameters: Mapping[str, object]) -> str:
-    """Returns the output of a local command. Raises like its function (``KvorumError`` with a sentence)."""
+    """Returns the output of a local command. Its function's errors, such as ``KvorumError``, pass through."""
     from importlib import import_module
 
     module, _, function = source.partition(":")

@@ -1,7 +1,8 @@
 """The entry point of every command: ``/usr/sbin/qm`` and the others call ``main`` with their own names.
 
 Most commands are one request to pvedaemon. ``commands.json`` (``table``) says which method each one calls.
-The exit status is 0 for success and 255 for errors. A few commands have others.
+The exit status is 0 for success and 255 for errors. Ctrl-C gives 130, and ``pvesh`` gives 1 for a path
+without the requested method.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 
 ROOT_VARIABLE = "KVORUM_ROOT"
-"""The environment variable with the directory of a ``kvorum serve``, for commands that use it."""
+"""The environment variable that points commands at the directory of a ``kvorum serve``."""
 
 
 def main(prog: str | None = None, argv: Sequence[str] | None = None) -> int:
@@ -84,7 +85,7 @@ def _usage_after(program: str, about: str) -> str:
 
 
 class _Run:
-    """One command line."""
+    """Runs one command line."""
 
     def __init__(self, program: str, words: list[str]) -> None:
         self._program = program
@@ -236,7 +237,8 @@ def fill(
 ) -> tuple[str, dict[str, str | list[str]]]:
     """Returns the path with its placeholders filled, and the remaining parameters.
 
-    The id of a volume contains its storage. Raises ``UsageFailure`` if a placeholder has no value.
+    A missing ``storage`` is taken from the volume id (``STORAGE:NAME``). Raises ``UsageFailure`` if a
+    placeholder has no value.
     """
     others, parts = dict(parameters), []
     if "{storage}" in method.path and isinstance(volume := others.get("volume"), str) and ":" in volume:

@@ -1,6 +1,7 @@
 """Generates the man pages: one for each program, from the same table as the commands. Pure.
 
-They are written in roff with the macros of man(7). ``programs`` has the texts that no declaration has.
+They are written in roff with the macros of man(7). ``program_texts`` supplies the texts that are not in the
+table.
 """
 
 from __future__ import annotations
@@ -43,7 +44,8 @@ class Command:
 def pages(table: Table, version: str, kvorum: Sequence[Command]) -> dict[str, str]:
     """Returns the page of each program by its name.
 
-    ``kvorum`` are the commands of the program ``kvorum``, which are not in the table (``lab.manual``).
+    The argument ``kvorum`` lists the commands of the program ``kvorum``, which are not in the table
+    (``lab.manual``).
     """
     return {
         name: page(name, program, kvorum if name == "kvorum" else commands(table, name), version)
@@ -110,7 +112,7 @@ def _meaning(parameter: Parameter) -> str:
 
 
 def _list(entries: Mapping[str, str] | None) -> list[str]:
-    """Returns terms with their descriptions."""
+    """Returns the roff lines of a list of terms and their descriptions (``.TP``)."""
     lines = []
     for term, text in (entries or {}).items():
         first, _, rest = term.partition(" ")
@@ -123,11 +125,14 @@ def _list(entries: Mapping[str, str] | None) -> list[str]:
 
 
 def _paragraphs(text: str) -> list[str]:
-    """Returns the lines of a text, each on a line of its own. Empty lines would end a list entry."""
+    """Returns a text as roff lines with ``.br`` between them.
+
+    Empty lines are dropped, because they would end a list entry.
+    """
     return "\n.br\n".join(_escaped(line.strip()) for line in text.splitlines() if line.strip()).splitlines()
 
 
 def _escaped(text: str) -> str:
-    """Returns a text that roff shows as it is. A line must not start with a dot or an apostrophe."""
+    """Escapes a text so that roff prints it literally. A line must not start with a dot or an apostrophe."""
     text = text.replace("\\", "\\e").replace("-", "\\-")
     return f"\\&{text}" if text.startswith((".", "'")) else text

@@ -9,11 +9,11 @@ from kvorum.cli.failures import CallRefused, UsageFailure
 from kvorum.cli.main import local_node, places
 
 _LEAVE = frozenset(("quit", "q", "exit"))
-"""These end the conversation. As a command of the monitor, ``quit`` would end the guest."""
+"""The words that leave ``qm monitor``. They are not sent to QEMU, where ``quit`` would stop the guest."""
 
 
 def talk(vmid: str, command: str = "") -> str:
-    """Returns the answer to ``command``. Without one, answer lines until the input ends or says ``quit``.
+    """Returns the answer to ``command``. Without a command, runs each input line until EOF or ``quit``.
 
     Raises ``CallRefused`` if the guest does not run, and for a refused ``command``.
     """

@@ -1,6 +1,7 @@
 """Defines documented options that a command has and its API method lacks, and converts them.
 
-``OPTIONS`` uses the format of the table of commands, and replaces parameters of the same name there.
+``OPTIONS`` has the format of ``commands.json``. An option in it overrides the method's parameter of the same
+name.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The texts of the man pages that no declaration has: what each program is for, and which files it uses."""
+"""The hand-written parts of the man pages: what each program is for, and which files it uses."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True, slots=True)
 class Program:
-    """One program, and the page of the manual about its subject.
+    """The man page texts of one program. ``manual`` is the page of the documentation that covers its subject.
 
-    ``summary`` is the line for whatis(1). ``files`` maps paths to their content.
+    ``summary`` is the line for whatis(1). ``files`` maps paths to their descriptions.
     """
 
     summary: str

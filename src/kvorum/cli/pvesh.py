@@ -49,8 +49,8 @@ def segments(path: str) -> list[str]:
 def resolve(table: Table, verb: str, path: str) -> tuple[MethodEntry, dict[str, str]] | None:
     """Returns the method for ``verb path`` and the values of its placeholders.
 
-    A fixed part has priority over a placeholder: ``/cluster/ha/status/current`` is not a resource named
-    "current".
+    A literal path segment has priority over a placeholder: ``/cluster/ha/status/current`` is not a resource
+    named "current".
     """
     wanted, best = segments(path), None
     for found_verb, template in table.templates():
@@ -85,7 +85,8 @@ def call(
 ) -> tuple[MethodEntry, object, Presentation]:
     """Run ``get``, ``set``, ``create`` or ``delete``; returns the method, its answer and the format.
 
-    Raises ``NoSuchHandler`` for a path without such a method, ``UsageFailure``, and like the client.
+    Raises ``NoSuchHandler`` for a path without such a method, ``UsageFailure``, and the errors of
+    ``Client.call``.
     """
     if not words or words[0].startswith("-"):
         raise UsageFailure("400 not enough arguments", command)
@@ -138,11 +139,11 @@ def listing(table: Table, client: Client, path: str) -> str:
 
 
 _LISTED_AS = {"volume": "volid"}
-"""Placeholders whose values have another name in the parent's list."""
+"""Maps a placeholder to the field that holds its values in the parent path's listing, if the names differ."""
 
 
 def _instances(client: Client, path: str, key: str) -> list[str]:
-    """Returns the possible values of a placeholder, from the parent's own list."""
+    """Returns the existing values of a placeholder, such as the VM ids, from a GET of the parent path."""
     try:
         rows = client.call("GET", "".join(f"/{quote(part)}" for part in segments(path)))
     except CallRefused as refusal:

@@ -1,6 +1,6 @@
 """Programs that are not in the table of commands: ``pveversion``, ``pvereport`` and ``pct``.
 
-Scripts call the first two to begin with, and ``pct list`` beside ``qm list``.
+Existing scripts often begin by calling the first two, and call ``pct list`` along with ``qm list``.
 """
 
 from __future__ import annotations

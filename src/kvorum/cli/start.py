@@ -1,4 +1,4 @@
-"""Runs an installed command without the work that Python does for long-lived programs."""
+"""Starts an installed command, and skips the garbage collection that a short-lived process does not need."""
 
 import gc
 import os

@@ -23,7 +23,7 @@ Event: TypeAlias = tuple[str, dict[str, object]]
 
 
 class NoStream(Exception):
-    """There is no stream, or it was interrupted. ``forever`` means that another attempt is useless."""
+    """There is no stream, or it was interrupted. ``forever`` means that retrying won't help."""
 
     def __init__(self, text: str, *, forever: bool = False) -> None:
         super().__init__(text)

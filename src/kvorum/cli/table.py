@@ -24,10 +24,12 @@ FILE = Path(__file__).with_name("commands.json")
 
 
 class Confirm(NamedTuple):
-    """Describes how to propose a value: call ``method`` (``GET /path``) with the parameters in ``given``.
+    """Describes how to fetch a value, such as a fingerprint, and have the user confirm it.
 
-    ``show`` is the text about the result (with ``{value}`` and the given parameters), and ``ask`` the
-    question. ``accepted`` is the value of the parameter if the answer is yes: the result, or a fixed text.
+    The value is the result of ``method`` (``GET /path``), called with the parameters in ``given``. ``show``
+    is printed first, and may contain ``{value}`` and the given parameters as placeholders. ``ask`` is the
+    question. If the user answers yes, the parameter is set to ``accepted``: the fetched value, or a fixed
+    text.
     """
 
     method: str
@@ -117,7 +119,7 @@ class Table:
         return tuple(sorted(self._commands.get(program, {})))
 
     def is_command(self, program: str) -> bool:
-        """Returns whether the program does one thing, and has no subcommands."""
+        """Returns whether the program is a single command without subcommands, such as ``vzdump``."""
         return "" in self._commands.get(program, {})
 
     def entry(self, program: str, name: str) -> Entry:
@@ -190,7 +192,7 @@ class Table:
         """Yields every method of the API as (verb, path with placeholders)."""
         for key in self._methods:
             verb, _, path = key.partition(" ")
-            if path.startswith("/"):  # and is no function of a local command
+            if path.startswith("/"):  # skips the ``module:function`` of local commands
                 yield verb, path
 
 

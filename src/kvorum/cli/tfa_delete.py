@@ -7,7 +7,7 @@ from kvorum.cli.main import places
 
 
 def delete(userid: str, id: str = "") -> str:
-    """Remove the factor ``id``, or all factors of the user. Returns a line for each if all are removed."""
+    """Remove the factor ``id``, or all factors of the user. Without ``id``, returns a line per factor."""
     client, path = Client(places().daemon_socket), f"/access/tfa/{quote(userid)}"
     if id:
         client.call("DELETE", f"{path}/{quote(id)}")

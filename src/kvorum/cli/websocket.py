@@ -22,7 +22,7 @@ _HANDSHAKE_TIMEOUT_S = 30.0
 
 
 class WebSocketClient:
-    """One open websocket. ``fileno`` allows to wait for several sources at once."""
+    """One open websocket. It has a ``fileno``, so it can be passed to ``select``."""
 
     def __init__(self, path: Path, target: str) -> None:
         """Open ``target`` (path and query, percent-encoded). Raises ``CallRefused`` or ``DaemonSilent``."""
@@ -142,7 +142,7 @@ class WebSocketClient:
 
 
 def _sentence(body: bytes) -> str:
-    """Returns the sentence in the body of a refusal, or "" if it has none."""
+    """Returns the message in the body of an error response, or "" if it has none."""
     try:
         content = json.loads(body)
     except ValueError:

@@ -64,8 +64,8 @@ _PRINTERS = {
 def printer(entry: Entry) -> Printer:
     """Returns the function that prints a command's result.
 
-    This is the one in its declaration, the command's own one, or the generic table. Dashes and underscores in
-    a name count as blanks.
+    The first choice is the ``output`` that the command declares, then the function listed under the command's
+    name, then the generic format. Dashes and underscores in ``output`` count as spaces.
     """
     own = f"{entry.program} {entry.name}"
     source = _PRINTERS.get(entry.output.replace("_", " ").replace("-", " ")) or _PRINTERS.get(own)
@@ -77,7 +77,7 @@ def printer(entry: Entry) -> Printer:
 
 
 CONSOLE = "console"
-"""Not a format: the answer offers a console, see ``kvorum.cli.console``."""
+"""The ``output`` of commands that open a console instead of printing a result; see ``kvorum.cli.console``."""
 
 
 def known(output: str) -> bool:

@@ -20,5 +20,5 @@ def permissions(value: object, shown: Presentation) -> str:
 
 
 def ticket(value: object, shown: Presentation) -> str:
-    """``pveum ticket``: the ticket alone, for a cookie or a header. Other formats have the whole answer."""
+    """``pveum ticket``: only the ticket, for a cookie or header. JSON and YAML show the whole answer."""
     return f"{value.get('ticket', '')}\n" if isinstance(value, dict) else table(value, shown)

@@ -13,7 +13,7 @@ _NUMBER = re.compile(r"(-?\d+(\.\d+)?[%dhms]?|[KMGTP]?i?B)?")
 
 
 def table(value: object, shown: Presentation) -> str:
-    """Returns rows: the objects of a list, the keys and values of an object, or one value per row."""
+    """Formats a list of objects as a table, an object as key/value rows, and other values one per line."""
     if value is None or value in ([], {}):
         return ""
     if isinstance(value, dict):
@@ -45,7 +45,7 @@ def cell(value: object) -> str:
 
 
 def width(text: str) -> int:
-    """Returns the columns that a text takes in a terminal (UAX 11; combining marks take none)."""
+    """Returns the width of a text in terminal columns (UAX 11; combining marks take none)."""
     return sum(
         0 if unicodedata.combining(c) else 2 if unicodedata.east_asian_width(c) in "WF" else 1 for c in text
     )

@@ -45,7 +45,7 @@ def _entry(item: object) -> list[str]:
 
 
 def _scalar(value: object) -> str:
-    """Returns a scalar. Ambiguous texts are quoted (strings of JSON are valid in YAML)."""
+    """Returns a YAML scalar. Ambiguous strings are quoted as in JSON, which is valid YAML."""
     if isinstance(value, str):
         plain = _PLAIN.fullmatch(value) and value.lower() not in _WORDS_WITH_MEANING
         return value if plain else json.dumps(value, ensure_ascii=False)

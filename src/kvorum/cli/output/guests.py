@@ -90,7 +90,7 @@ def pending(value: object, shown: Presentation) -> str:
 
 
 def snapshots(value: object, shown: Presentation) -> str:
-    """``qm listsnapshot``: the tree of snapshots, each below the one that it is based on, with its time."""
+    """``qm listsnapshot``: the tree of snapshots, each below its parent, with its time."""
     rows = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
     children: dict[str, list[dict[str, object]]] = {}
     names = {str(row.get("name")) for row in rows}

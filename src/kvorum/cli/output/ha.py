@@ -11,7 +11,7 @@ from kvorum.cli.output.formats import encode
 
 _NO_SETTINGS = frozenset({"type", "digest", "kvorum-trouble"})
 _NAMES = ("sid", "rule", "group")
-"""The keys that name an entry: the first one that it has."""
+"""The keys that can hold an entry's name. The first one that the entry has is used."""
 
 
 def status(value: object, shown: Presentation) -> str:
@@ -79,9 +79,9 @@ def _cell(value: object) -> str:
 
 
 def move(value: object, shown: Presentation) -> str:
-    """``ha-manager migrate`` and ``relocate``: the guests that move, too.
+    """``ha-manager migrate`` and ``relocate``: lists the other guests that move along.
 
-    Raises ``CommandFailure`` if some block it.
+    Raises ``CommandFailure`` if an HA rule keeps the guest apart from a guest on the target.
     """
     row = value if isinstance(value, dict) else {}
     sid, node = row.get("sid"), row.get("requested-node")
@@ -93,13 +93,13 @@ def move(value: object, shown: Presentation) -> str:
 
 
 def trouble(row: Mapping[str, object]) -> str:
-    """Returns the problem in a row of the status. The sentence names the guest that it concerns."""
+    """Returns the problem that a status row reports, prefixed with the resource id unless it contains it."""
     sentence, sid = str(row["kvorum-trouble"]), str(row.get("sid", ""))
     return sentence if sid in sentence else f"{sid}: {sentence}"
 
 
 def went_on(sid: str, how: Mapping[str, object]) -> str:
-    """Returns what became of a guest that went on from a replica."""
+    """Returns the message for a guest that failed over to a replica, with the seconds of lost data."""
     point = time.strftime("%F %T", time.localtime(int(str(how["point"]))))
     return (
         f"{sid} continued from its replica of {point}: the last {float(str(how['lost'])):.0f} s before "

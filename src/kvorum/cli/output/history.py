@@ -37,7 +37,7 @@ def rows(value: object, shown: Presentation) -> str:
 
 
 def content(value: object, shown: Presentation) -> str:
-    """``pvecm config show``: the previous content."""
+    """``pvecm config show``: the file's content at a revision."""
     return str(value["content"]) if isinstance(value, dict) else table(value, shown)
 
 

@@ -1,6 +1,6 @@
 """Converts the numbers of an answer to sizes, durations, percentages and times for people. Pure.
 
-The API's schema names these values for each method. Programs use ``--output-format json`` or
+``_BY_PATH`` lists these fields for each path of the API. Programs use ``--output-format json`` or
 ``--human-readable 0``, which leave the numbers as they are.
 """
 
@@ -41,7 +41,7 @@ def moment(value: float) -> str:
 
 
 def clock(value: float) -> str:
-    """Returns a time that the answer already gives in the node's time zone."""
+    """Formats a timestamp that is already shifted to the node's time zone, without converting it again."""
     return time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(value))
 
 
@@ -69,7 +69,7 @@ _BY_PATH: Mapping[str, Mapping[str, Renderer]] = {
 
 
 def readable(path: str, answer: object) -> object:
-    """Returns the answer of the method at ``path`` (with its placeholders), with texts for such numbers."""
+    """Returns a method's answer with its numbers formatted for people. ``path`` has the placeholders."""
     renderers = _BY_PATH.get(path)
     if renderers is None:
         return answer

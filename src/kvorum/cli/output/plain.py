@@ -29,7 +29,7 @@ def generic(value: object, shown: Presentation) -> str:
 
 
 def certificates(value: object, shown: Presentation) -> str:
-    """Returns certificates below each other, for comparing fingerprints, without their PEM text."""
+    """Returns one ``key: value`` block per certificate, without the PEM text, for comparing fingerprints."""
     rows = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
     return "\n".join(key_value({k: v for k, v in row.items() if k != "pem"}, shown) for row in rows)
 

@@ -43,7 +43,7 @@ def scanned(value: object, shown: Presentation) -> str:
 def content(value: object, shown: Presentation) -> str:
     """``pvesm list``: one line per volume, with sizes in bytes.
 
-    The last restore test of backups is a further column if there was any.
+    If any backup has had a restore test, an extra column shows the last result.
     """
     rows = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
     if not rows:
