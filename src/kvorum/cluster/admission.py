@@ -1,4 +1,4 @@
-"""Checks whether a node may create or join a cluster, on this node and on the node that admits it. Pure.
+"""Checks whether a node may create or join a cluster. Both the new and the admitting node use it. Pure.
 
 Each function returns all refusals at once, as sentences. An empty list means that nothing forbids it.
 """
@@ -13,7 +13,7 @@ from kvorum.corosync import Configuration, ConfiguredNode
 
 JOIN_API_VERSION = 1
 CLOCK_APART_S = 30.0
-"""The largest difference between two clocks with which a node may join."""
+"""The largest clock difference, in seconds, that is allowed between a joining node and the cluster."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +46,7 @@ class Admission:
     brought: str | None = None
     """The node's guests and storages (``guest_import``)."""
     withdrawal: str | None = None
-    """The secret with which the node can remove itself from the list again."""
+    """The secret with which the node can withdraw its join, that is, remove itself from the node list."""
 
 
 def create_refusals(facts: HostFacts, links: Mapping[int, Link]) -> list[str]:
@@ -95,7 +95,7 @@ def clock_refusals(peer: str, ahead_s: float | None) -> list[str]:
 
 
 def check_failed(refusals: Sequence[str]) -> str:
-    """Returns the refusals as one text, in the form that users know."""
+    """Returns the refusals as one error message, in the format that users know from ``pvecm add``."""
     lines = ["detected the following error(s):", *(f"* {text}" for text in refusals)]
     return "\n".join(["Check if node may join a cluster failed!", *lines])
 
@@ -162,13 +162,13 @@ def _taken(configuration: Configuration, request: Admission, given: Mapping[int,
 
 
 def links_needed(links: Collection[int]) -> str:
-    """Returns the refusal of a node that does not have an address for exactly the cluster's links."""
+    """Returns the refusal for a node whose links differ from the cluster's."""
     wanted = " ".join(f"--link{link} ADDRESS" for link in links)
     return f"the cluster has link {', '.join(map(str, links))}; set exactly {wanted}"
 
 
 def address_refusals(rings: Mapping[str, Mapping[int, str]], given: Mapping[int, str]) -> list[str]:
-    """Returns a refusal for each given address that another node has. ``rings`` are the nodes' addresses."""
+    """Returns a refusal for each given address that another node has. ``rings`` has them by node and link."""
     return [
         f"link {link}: address '{address}' is already used by node '{name}'"
         for name, ring in rings.items()

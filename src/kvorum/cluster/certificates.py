@@ -1,8 +1,8 @@
 """Makes the cluster's certificate authority and the nodes' certificates (X.509, RFC 5280).
 
 Both use ECDSA P-256: making a key takes a millisecond (RSA: up to a second on a small machine), a handshake
-costs the server a tenth, and every TLS 1.2 client supports it. The key that signs tickets stays RSA, because
-their format requires it. Pure except for randomness.
+costs the server a tenth as much as with RSA, and every TLS 1.2 client supports it. The key that signs tickets
+stays RSA, because their format requires it. Pure except for randomness.
 """
 
 from __future__ import annotations
@@ -91,8 +91,8 @@ def renewed(authority: Pair, node: str, present: bytes, now: datetime.datetime) 
 def serves(pair: Pair, authority: bytes, node: str, addresses: Sequence[str], now: datetime.datetime) -> bool:
     """Returns whether a node's certificate can stay in use.
 
-    The key must belong to it, this authority must have signed it, it must not expire soon, and it must name
-    the node and each address.
+    The certificate must match its key, be signed by this authority, not expire within ``RENEW_DAYS``, and
+    name the node and each address.
     """
     try:
         certificate, key = _certificate(pair.certificate), _private(pair.key)
@@ -117,7 +117,7 @@ def fingerprint(certificate: bytes) -> str:
 
 
 def colons(digest: bytes) -> str:
-    """Bytes as users compare them: ``AA:BB:…``."""
+    """Formats a digest as a fingerprint: ``AA:BB:…``."""
     return digest.hex(":").upper()
 
 

@@ -1,4 +1,4 @@
-"""Decides what to write to the store if Corosync runs another corosync.conf than the store has. Pure.
+"""Decides what to write to the store if its corosync.conf differs from the one that Corosync runs. Pure.
 
 There are three rules:
 - If all present nodes run a version that is newer than the store's, an admin has edited the files on all
@@ -6,8 +6,8 @@ There are three rules:
 - If Corosync refuses a version, the version that it runs replaces the refused one.
 - Neither rule lists a node again that was removed in the meantime.
 
-Versions that are written without an admin's change are counted (``Written``). After ``MOST_IN_A_ROW`` of them
-in a row, nothing more is written until an admin changes the file. This ends a conflict between two rules.
+The versions that Kvorum writes automatically are counted (``Written``). After ``MOST_IN_A_ROW`` of them in a
+row, Kvorum writes no more until an admin changes the file. So two rules can't undo each other forever.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def taken_in(
 
 
 def given_back(runs: Configuration, refused: Configuration) -> Configuration | None:
-    """Returns what replaces a version that Corosync refused, or ``None`` if that version only removed nodes.
+    """Returns the replacement for a version that Corosync refused, or ``None`` if it only removed nodes.
 
     A removed node is not listed again, because the others would wait for its votes.
     """
@@ -59,7 +59,7 @@ def without(configuration: Configuration, names: Collection[str]) -> Configurati
 
 @dataclass(frozen=True, slots=True)
 class Written:
-    """The last version that a node wrote without an admin, and how many such versions there were in a row."""
+    """The last version that a node wrote automatically, and how many such versions there were in a row."""
 
     version: int
     in_a_row: int
@@ -70,7 +70,7 @@ class Written:
 
     @classmethod
     def next(cls, stored: int, new: int, published: Mapping[str, bytes]) -> Written | None:
-        """Returns the entry for the ``new`` version that replaces ``stored``, or ``None`` at the limit.
+        """Returns the entry for version ``new``, which replaces ``stored``, or ``None`` at the limit.
 
         ``published`` has each node's last entry. If none of them names the stored version, an admin wrote it.
         """

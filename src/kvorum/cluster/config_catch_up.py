@@ -1,8 +1,8 @@
 """Updates a node's corosync.conf from its peers if its Corosync has an old version or sees no other node.
 
-Corosync ends itself when it meets a newer version than its own. This node's pvedaemon then asks its peers for
-their version and starts Corosync again. While a node's address changes, its Corosync stays stopped
-(``links.readdress``).
+Corosync exits when it meets a node that runs a newer version than its own. This node's pvedaemon then asks
+its peers for their version and starts Corosync again. While a node's address changes, its Corosync stays
+stopped (``links.readdress``).
 """
 
 from __future__ import annotations
@@ -27,14 +27,14 @@ from kvorum.store import Store
 STARTS_MOST = 6
 """The number of attempts to start Corosync with a version that it has not run yet."""
 CUT_OFF_S = 10.0
-"""Seconds without quorum after which a running Corosync's node asks its peers for their version."""
+"""Seconds without quorum after which a node asks its peers for their version although its Corosync runs."""
 ASK_S = 3.0
 ASKED = "/kvorum/cluster/configuration"
 _logger = logging.getLogger(__name__)
 
 
 class Followed(Protocol):
-    """The versions of corosync.conf on this node."""
+    """Gives access to this node's corosync.conf. ``CorosyncConfiguration`` implements it."""
 
     def in_force(self) -> Configuration | None:
         """Returns the configuration that Corosync runs, or would start with."""
@@ -50,7 +50,7 @@ class Followed(Protocol):
 
 
 class CatchingUp:
-    """Brings a node's Corosync back to the others."""
+    """Reconnects a node's Corosync to the cluster, by restarting it with the newest corosync.conf."""
 
     def __init__(
         self,
@@ -75,12 +75,12 @@ class CatchingUp:
         try:
             change, now = UnderWay.read(under.text).change, Configuration.read(file.text)
         except (ValueError, DocumentError):
-            return False  # the node that ends the change reports this error
+            return False  # the node that finishes the change reports this error
         newer = now.config_version > own.config_version and now.cluster_name == own.cluster_name
         return newer and stands_aside(change, self._store.node, now)
 
     async def stand_aside(self) -> None:
-        """Stop Corosync, because the others must not see its old address any more."""
+        """Stop Corosync if this node's address is being changed: the others must not see the old one."""
         if not self.aside() or self._changing():
             return
         if await asyncio.to_thread(self._corosync.version) is None:
@@ -100,7 +100,7 @@ class CatchingUp:
         return time.monotonic() - self._quorate_at >= CUT_OFF_S
 
     async def catch_up(self) -> None:
-        """Take a newer version from a peer and start Corosync again, if it ended because its version was old.
+        """Fetch a newer version from a peer and start Corosync again, if it exited with an outdated one.
 
         A node whose Corosync runs but has no quorum does the same: the others may expect it at another
         address.

@@ -1,12 +1,12 @@
-"""Decides whether to keep a new corosync.conf or to roll it back because quorum is lost with it. Pure.
+"""Decides whether to keep a new corosync.conf, or to roll it back because it cost the quorum. Pure.
 
 Each node decides by what it sees of its own partition, and all nodes of a partition see the same. A node
 rolls a version back only if the present nodes lack a majority by the new votes and had one by the old votes.
 That is safe: any majority by the old votes shares a node with any majority by the new votes
 (``kvorum.corosync.judgement``), so no other partition can have continued with the new version.
 
-The restored text gets a new version number above the one it replaces, so that a node which still has that one
-takes it.
+The restored text gets a higher version number than the rolled-back one, so that nodes which still have the
+rolled-back version accept it.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Trial:
     version: int
     before: str
     taken_back: bool = False
-    """Whether ``version`` is ``before`` again, and still has to be written to the store."""
+    """Whether the rollback is done: ``version`` has the text ``before``, and has yet to reach the store."""
     patience_s: float = COME_BACK_S
     """Seconds in which the cluster has to become quorate."""
 
@@ -56,7 +56,7 @@ class Verdict(Enum):
 
 
 def decide(trial: Trial, seen: Seen, waited_s: float) -> Verdict:
-    """Decide ``waited_s`` after the reload, or after the daemon's start, which restarts the time."""
+    """Returns the verdict on a trial. ``waited_s`` counts from the reload or from the daemon's restart."""
     if trial.taken_back or seen.version is None or seen.version < trial.version:
         return Verdict.WAIT
     if seen.version > trial.version:
@@ -69,7 +69,10 @@ def decide(trial: Trial, seen: Seen, waited_s: float) -> Verdict:
 
 
 def had_majority(text: str, present: frozenset[int]) -> bool:
-    """Returns whether these nodes have a majority by a configuration, without the QDevice's vote."""
+    """Returns whether the present nodes have a majority under the configuration ``text``.
+
+    The QDevice's vote counts towards the total, but not as present.
+    """
     configuration = Configuration.read(text)
     here = sum(node.votes for node in configuration.nodes if node.nodeid in present)
     return 2 * here > configuration.total_votes

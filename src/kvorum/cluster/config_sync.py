@@ -1,8 +1,8 @@
-"""Keeps a node's Corosync at the configuration that the store has.
+"""Keeps a node's Corosync in sync with the corosync.conf in the store.
 
 Each node's pvedaemon writes a newer corosync.conf from the store to its own /etc/corosync and publishes that
 it has done so. When all nodes have the file, Corosync reloads it on all nodes at once. The version is then on
-trial (``config_rollback``). A version that an admin has put in force by hand on all nodes is written to the
+trial (``config_rollback``). A version that an admin has activated by hand on all nodes is written to the
 store (``config_adoption``). A node that was off gets the present version from its peers
 (``config_catch_up``).
 """
@@ -70,7 +70,7 @@ class CorosyncConfiguration:
         changing: Callable[[], bool] = lambda: False,
         corosync: LocalCorosync | None = None,
     ) -> None:
-        """``journal`` is the file that keeps the trial after the daemon ends.
+        """``journal`` is the file in which the trial survives a restart of the daemon.
 
         ``peers`` are asked for versions that this node has missed. ``note`` writes a sentence to the
         cluster's log. ``changing`` says whether this node is creating, joining or leaving a cluster: then
@@ -96,7 +96,7 @@ class CorosyncConfiguration:
         note: Callable[[str], None] = lambda _: None,
         corosync: LocalCorosync | None = None,
     ) -> CorosyncConfiguration:
-        """Returns the object that does this for the node of ``cluster``."""
+        """Returns an instance that uses the store, host and state directory of ``cluster``."""
 
         def changing() -> bool:
             return cluster.changing.locked() or cluster.journal.there()
@@ -111,7 +111,7 @@ class CorosyncConfiguration:
         """
         changes = self._store.watch(CONFIGURATION)
         pending = asyncio.ensure_future(anext(changes))
-        await asyncio.sleep(0)  # the watch has to begin before the first look
+        await asyncio.sleep(0)  # the watch has to start before the store is first read
         try:
             while True:
                 await self.apply_and_tell()
@@ -138,10 +138,10 @@ class CorosyncConfiguration:
         return TRIAL_EVERY_S if young else TELL_EVERY_S
 
     async def _await_acknowledgement(self) -> None:
-        """Wait until the change is on every disk, so that its author gets an answer.
+        """Wait until the change is on every node's disk, so that the client that made it gets its answer.
 
-        The change is visible before that. If the new configuration has one more node, the reload may end the
-        quorum that the answer needs.
+        The store shows the change earlier than that. If the change adds a node, the reload may cost the
+        quorum, and the store can't answer without quorum.
         """
         try:
             await self._store.transact((), who="corosync.conf follows")
@@ -255,7 +255,8 @@ class CorosyncConfiguration:
     async def _refused_by_corosync(self) -> None:
         """Write the running version to disk for the next start, unless the refused one only removed nodes.
 
-        A version that only removed nodes stays on disk and is reloaded again.
+        The running version also replaces the refused one in the store. A version that only removed nodes
+        stays on disk and is reloaded again.
         """
         trial, refused = self._trial, self.local()
         if trial is None or refused is None or refused.config_version != trial.version or trial.taken_back:
@@ -277,10 +278,10 @@ class CorosyncConfiguration:
             file, better, f"corosync refused version {refused.config_version} of corosync.conf"
         )
 
-    # Versions that an admin put in force by hand
+    # Versions that an admin activated by hand
 
     async def take_in(self) -> None:
-        """Write the version that Corosync runs on all present nodes to the store, unless it has it."""
+        """Write the version that Corosync runs on all present nodes to the store, if the store lacks it."""
         file, runs = self._store.read(CONFIGURATION), await asyncio.to_thread(self._corosync.running)
         if runs is None or file is None or self._trial is not None or not self._store.membership.quorate:
             return
@@ -324,7 +325,7 @@ class CorosyncConfiguration:
             await self._host.restart_corosync()
 
     def _runs_too(self, node: str, runs: Running) -> bool:
-        """Returns whether a node runs the same configuration. Old versions only publish its number."""
+        """Returns whether a node runs the same configuration. An older Kvorum only publishes the version."""
         mark = self._store.published(RUNS_KEY).get(node)
         if mark is not None:
             return mark.decode("ascii", "replace") == runs.mark()

@@ -1,9 +1,9 @@
 """Renews the key that encrypts Corosync's links while Corosync runs.
 
 1. The store gets a new key, and each node copies it to ``authkey.next``.
-2. A new version of corosync.conf names that file as ``keyfile``, so the key is in force on all nodes at once.
+2. A new version of corosync.conf names that file as ``keyfile``, so all nodes switch to the key at once.
    Like any version, it is rolled back if the nodes lose each other.
-3. Each node copies the key to ``authkey``, and another version no longer names the file.
+3. Each node copies the key to ``authkey``, and a further version of corosync.conf drops ``keyfile``.
 
 Each step needs all nodes. If a node is missing, the cluster keeps running, and the next attempt continues at
 this step.
@@ -31,7 +31,7 @@ Followed = Callable[[Store, int], Awaitable[list[str]]]
 async def renew_corosync_key(
     store: Store, host: Host, peers: Peers, followed: Followed, who: str, log: Callable[[str], None]
 ) -> None:
-    """Replace the key on all nodes. Raises ``KvorumError`` with the node that is missing."""
+    """Replace the key on all nodes. Raises ``KvorumError``, which names any node that does not take part."""
     named = _configuration(store).totem.get("keyfile")
     if named and named != str(host.next_authkey):
         raise KvorumError(f"corosync.conf uses its own key file '{named}'; replace that file by hand")
@@ -61,7 +61,7 @@ def copy_key(store: Store, host: Host, step: str) -> None:
 
 
 async def _settle(store: Store, peers: Peers, followed: Followed, who: str) -> None:
-    """Move the key that is in force to its usual place."""
+    """Copy the active key to ``authkey`` on all nodes, and remove ``keyfile`` from corosync.conf."""
     await _on_all(store, peers, "adopt")
     await _write(store, followed, None, who)
 
@@ -78,7 +78,7 @@ async def _on_all(store: Store, peers: Peers, step: str) -> None:
 
 
 async def _write(store: Store, followed: Followed, keyfile: str | None, who: str) -> None:
-    """Put a version of corosync.conf in force that names the key's file, or no file."""
+    """Write a corosync.conf with this ``keyfile`` (or without one), and wait until all nodes run it."""
     file = store.read(CONFIGURATION)
     assert file is not None, "the callers have read it"
     new = Configuration.read(file.text).with_keyfile(keyfile).bumped()

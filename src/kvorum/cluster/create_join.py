@@ -2,7 +2,7 @@
 
 Creating a cluster keeps the store's database, and the node changes from local to cluster mode. Joining moves
 the database to a backup, and the cluster's copy replaces it. pvedaemon runs the steps. It keeps running while
-pve-cluster restarts, and its store reconnects.
+pve-cluster restarts, and then reconnects to the store.
 
 ``saga`` carries out the steps, and ``peer`` calls the node that admits this one.
 """
@@ -35,14 +35,14 @@ CONFIGURATION = "corosync.conf"
 Log = Callable[[str], None]
 
 RENUMBER = "give guests free ids"
-"""The first step if guests have ids that the cluster uses too."""
+"""The name of the extra first step of a join that renumbers guests whose ids the cluster already uses."""
 
 
 class Peer(Protocol):
     """The node that admits this one."""
 
     async def admit(self) -> Mapping[str, str]:
-        """Ask to be admitted. Returns the notes to keep.
+        """Ask the peer to admit this node. Returns the values to record in the join's journal.
 
         These are ``configuration``, ``key`` (base64), and what ``withdraw`` needs.
         """
@@ -67,11 +67,11 @@ class Cluster:
     begun: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when such a change begins."""
     ended: asyncio.Event = field(default_factory=asyncio.Event)
-    """Set when such a change has ended, successfully or not. Its remains are then cleaned up."""
+    """Set when such a change has ended, successfully or not. This triggers the cleanup."""
 
 
 def cluster_on(store: Store, paths: Paths, host: Host | None = None) -> Cluster:
-    """Returns what the steps work on for this node."""
+    """Returns this node's ``Cluster``, with its journal and pending withdrawals in the state directory."""
     journal = Journal(paths.state / "cluster-change.json")
     withdrawals = Withdrawals(paths.state / "cluster-withdrawals.json")
     return Cluster(store, paths, host or Host(store, paths), journal, withdrawals)
@@ -271,7 +271,8 @@ async def join(
 ) -> None:
     """Join the cluster. Raises ``SequenceFailed`` after a failed join was undone.
 
-    ``peer_notes`` is what is needed to reach the peer again after the daemon has ended.
+    ``peer_notes`` has the peer's host, fingerprint and secret, to reach it again after a restart of the
+    daemon.
     """
     notes = {"backup": cluster.host.new_backup(), **(peer_notes or {}), **page_certificate(cluster.store)}
     if renumbering is not None and renumbering.vmids:
@@ -281,7 +282,7 @@ async def join(
 
 
 async def recover(cluster: Cluster, log: Log) -> None:
-    """Finish or undo the change that was interrupted by the end of the daemon, if there is one."""
+    """Finish or undo a create or join that was interrupted when the daemon stopped, if there is one."""
     found = cluster.journal.load()
     if found is None:
         return
@@ -311,7 +312,7 @@ def _join_plan(notes: Mapping[str, str]) -> Plan[Joining]:
 
 
 async def _wait_quorate(store: Store, *, cluster: bool) -> None:
-    """Wait until the store accepts changes, either in a cluster or on a single node again."""
+    """Wait until the store accepts changes: in cluster mode if ``cluster`` is set, else in local mode."""
     try:
         async with asyncio.timeout(QUORUM_WAIT_S):
             async for membership in store.watch_membership():

@@ -22,7 +22,7 @@ def removal(paths: Paths) -> str:
 
 
 def missing_address(paths: Paths, node: str) -> str:
-    """Returns a sentence about this node's addresses that no interface has, or an empty text."""
+    """Returns a message if one of this node's addresses in corosync.conf is on no interface, else ""."""
     from kvorum.cluster.node_files import local_addresses
 
     try:
@@ -35,7 +35,7 @@ def missing_address(paths: Paths, node: str) -> str:
 def not_here(configuration: Configuration, node: str, here: Collection[str]) -> str:
     """Returns a sentence about the node's configured addresses that are missing in ``here``. Pure.
 
-    Host names are not checked, because Corosync does this.
+    ``here`` has the addresses of the node's interfaces. Host names are skipped, because Corosync checks them.
     """
     listed = configuration.node(node)
     if listed is None:

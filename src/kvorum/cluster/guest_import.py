@@ -49,7 +49,10 @@ def read_import(text: str | None) -> GuestImport:
 
 
 def clashes(brought: GuestImport, taken: Mapping[str, str], node: str) -> list[str]:
-    """Returns a sentence if guests have ids that the cluster uses. ``taken`` maps its vmids to files."""
+    """Returns a refusal if the node's guests have ids that the cluster already uses.
+
+    ``taken`` maps the cluster's vmids to the paths of their configurations.
+    """
     both = [v for v in brought.guests if v in taken and not taken[v].startswith(f"nodes/{node}/")]
     if not both:
         return []
@@ -61,9 +64,10 @@ def clashes(brought: GuestImport, taken: Mapping[str, str], node: str) -> list[s
 
 
 def with_storages(cluster: str, brought: GuestImport, node: str) -> tuple[str, list[str]]:
-    """Returns the cluster's storage.cfg with the node's own storages, limited to this node, and all refusals.
+    """Returns the cluster's storage.cfg with the joining node's storages added, and all refusals.
 
-    Two storages of the same name count as the same if their type and location are the same.
+    The added storages are restricted to that node. Two storages of the same name count as the same if their
+    type and location are the same.
     """
     ours, theirs = StorageConfig.parse(cluster), StorageConfig.parse(brought.storages)
     known = {entry.id: entry for entry in ours.entries}

@@ -38,7 +38,7 @@ class Host:
         """The key that will replace ``authkey`` (``corosync_key``)."""
         self.backups = paths.database.parent / "backup"
         self.removed = paths.database.with_name(REMOVED)
-        """This file exists if the cluster removed this node. It has the reason."""
+        """The marker file that exists if the cluster removed this node. It contains the explanation."""
 
     async def facts(self) -> HostFacts:
         """Returns the state of the node that the admission checks need."""
@@ -59,7 +59,7 @@ class Host:
         )
 
     async def own_address(self) -> str:
-        """Returns this node's address to which its name resolves, or its only address.
+        """Returns the local address that this node's name resolves to, or else the node's only address.
 
         Raises ``KvorumError`` if there is neither.
         """
@@ -121,7 +121,7 @@ class Host:
         self.configuration.unlink(missing_ok=True)
 
     def mark_removed(self, sentence: str) -> None:
-        """Record that the cluster removed this node. The store is read-only from its next status on."""
+        """Record that the cluster removed this node. The store turns read-only at its next status update."""
         durable.write(self.removed, sentence.encode() + b"\n", 0o644)
 
     def new_backup(self) -> str:
@@ -131,8 +131,8 @@ class Host:
     def set_database_aside(self, backup: str) -> None:
         """Move the store's database to ``backup`` and keep the last ten backups. The store must be stopped.
 
-        The database file itself is moved last. If it is already in the backup, the files in place are newer
-        ones, and are deleted. So an interrupted move can be repeated.
+        The database file itself is moved last. So if the backup already has it, any files at the original
+        place were created after the move, and are deleted. This makes it safe to repeat an interrupted move.
         """
         target = Path(backup)
         target.mkdir(parents=True, exist_ok=True)

@@ -30,8 +30,8 @@ async def check_cluster(
 ) -> None:
     """Raise ``Conflict`` with all reasons why ``node`` can't join with the addresses ``own``.
 
-    ``secret`` is that of a join token. Without one, the connection must be logged in. With ``force``, the
-    cluster may already list a node with this name.
+    ``secret`` is the secret of a join token. Without one, the connection must be logged in. With ``force``,
+    the cluster may already list a node with this name.
     """
     version, rows = await _information(remote, secret)
     refusals = clock_refusals(remote.host, remote.clock_ahead_s)

@@ -32,7 +32,7 @@ KEPT_S = 86_400
 
 @dataclass(frozen=True, slots=True)
 class Ticket:
-    """What a token's text tells the joining node."""
+    """The decoded content of a join token: where to connect, which certificate to expect, and the secret."""
 
     address: str
     fingerprint: str
@@ -67,7 +67,7 @@ def read_ticket(text: str) -> Ticket:
 
 @dataclass(frozen=True, slots=True)
 class Kept:
-    """What the cluster keeps about a token."""
+    """The cluster's record of a join token."""
 
     id: str
     hash: str
@@ -136,7 +136,7 @@ class Tokens:
         return found
 
     def check_open(self, secret: str, now: float) -> Kept:
-        """Like ``check``, for a node that has not given its name. A token may have been used already."""
+        """Like ``check``, but for a node that has not given its name yet, so a used token passes too."""
         used = next((row.node for row in self.rows if hmac.compare_digest(row.hash, _hash(secret))), "")
         return self.check(secret, now, used)
 
@@ -157,7 +157,7 @@ def new_secret() -> str:
 
 
 def states(rows: Sequence[Kept], now: float) -> list[dict[str, object]]:
-    """Returns what is shown of tokens. It has no secrets and no hashes."""
+    """Returns the rows for ``pvecm tokens``. They contain neither secrets nor hashes."""
     return [
         {
             "id": row.id,

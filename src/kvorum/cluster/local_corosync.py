@@ -10,7 +10,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.corosync import Cfg, Cmap, CorosyncBusy, CorosyncError, CorosyncGone, Running
 
 RELOAD_S = 10.0
-"""Seconds for which a busy Corosync is asked again to reload."""
+"""Seconds for which a reload is retried while Corosync is busy."""
 RELOAD_AGAIN_S = 0.05
 
 

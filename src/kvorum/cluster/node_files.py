@@ -39,9 +39,9 @@ async def ensure_node_files(
 ) -> bool:
     """Create missing files, and renew this node's certificate if necessary. Returns whether anything changed.
 
-    ``new_certificate`` renews it in any case. Without it, the call is idempotent. If two nodes call this at
-    once, there is still only one authority, because each write expects that there is none yet. Raises
-    ``NoQuorum`` if nothing can be changed, and ``Conflict`` if the store changed at every attempt.
+    ``new_certificate`` forces a renewal. Otherwise, the call is idempotent. If two nodes call this at once,
+    there is still only one authority, because each write expects that there is none yet. Raises ``NoQuorum``
+    if nothing can be changed, and ``Conflict`` if the store changed at every attempt.
     """
     here = list(addresses) if addresses is not None else local_addresses()
     name = fqdn if fqdn is not None else _fqdn(store.node)
@@ -68,7 +68,7 @@ def new_node_certificate(store: Store, node: str, addresses: Sequence[str], fqdn
 
 
 def trusting_nodes(store: Store) -> ssl.SSLContext | None:
-    """Returns a context that accepts only the listed nodes' certificates, or ``None`` if there are none.
+    """Returns a TLS context that accepts only the listed nodes' certificates, or ``None`` if there are none.
 
     Other certificates of the authority are refused, and so are those of removed nodes.
     """

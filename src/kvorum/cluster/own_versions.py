@@ -1,4 +1,4 @@
-"""Writes the versions of corosync.conf that no admin asked for, and reports refused versions.
+"""Writes automatic versions of corosync.conf, such as rollbacks, to the store, and reports refused versions.
 
 The number of such versions in a row is limited (``config_adoption.Written``).
 """
@@ -16,13 +16,13 @@ from kvorum.store import Expect, File, Store, Write
 from kvorum.store.fuse.corosync_conf import REFUSED, REFUSED_SECONDS
 
 WRITTEN_KEY = "corosync-config-written"
-"""The key under which each node publishes the last version that it wrote without an admin's change."""
+"""The key under which each node publishes the last version that it wrote automatically."""
 WRITTEN_S = 86_400.0
 _logger = logging.getLogger(__name__)
 
 
 class OwnVersions:
-    """Writes versions without an admin's change, and tells the cluster why."""
+    """Writes automatic versions of corosync.conf, and publishes the reason for them."""
 
     def __init__(self, store: Store, note: Callable[[str], None]) -> None:
         """``note`` writes a sentence to the cluster's log."""
@@ -31,12 +31,12 @@ class OwnVersions:
         """The last refusal, and the store's corosync.conf at that time."""
 
     async def replace(self, file: File, new: Configuration, why: str) -> None:
-        """Replace a version that can't stay, and tell all nodes why."""
+        """Replace a refused or rolled-back version in the store, and tell all nodes why."""
         if await self.write(file, new, why):
             await self._store.publish(REFUSED, why.encode(), REFUSED_SECONDS)
 
     async def write(self, file: File, new: Configuration, why: str) -> bool:
-        """Write a version that no admin asked for. Returns whether this node wrote it."""
+        """Write an automatic version, unless there were too many in a row. Returns whether it was written."""
         stored = readable(file.text)
         version = stored.config_version if stored is not None else 0
         written = Written.next(version, new.config_version, self._store.published(WRITTEN_KEY))
@@ -60,7 +60,7 @@ class OwnVersions:
     async def note_refusals(self) -> None:
         """Write this node's refusal or rollback to the cluster's log, once.
 
-        The refusal ends with the store's next version.
+        The published refusal is cleared when the store's corosync.conf changes again.
         """
         why, file = self._store.published(REFUSED).get(self._store.node, b""), self._store.read(CONFIGURATION)
         data = file.data if file is not None else b""

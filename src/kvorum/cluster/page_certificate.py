@@ -1,8 +1,8 @@
 """Keeps the web interface's certificate when a node joins, so that browsers still trust it.
 
 An admin's own certificate (``pveproxy-ssl``) moves with the node. Otherwise, the certificate from before the
-join is kept as ``former-ssl`` in the node's folder, until ``take`` removes it. Other nodes always get
-``pve-ssl``, which the cluster's CA has signed.
+join is kept as ``former-ssl`` in the node's folder, until ``take`` removes it. Connections from other nodes
+always see ``pve-ssl``, which the cluster's CA has signed.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ def shown(store: Store, node: str) -> str:
 
 
 def page_certificate(store: Store) -> dict[str, str]:
-    """Returns the notes with which a join keeps the certificate."""
+    """Returns the web interface's certificate and key as entries for the join's journal."""
     name = shown(store, store.node)
     files = [store.read(f"nodes/{store.node}/{name}.{end}") for end in ("pem", "key")]
     if files[0] is None or files[1] is None:
@@ -36,7 +36,10 @@ def page_certificate(store: Store) -> dict[str, str]:
 
 
 async def keep_page_certificate(store: Store, notes: Mapping[str, str]) -> None:
-    """Write the noted certificate to this node's folder. Raises the errors of ``Store.transact``."""
+    """Write the certificate from the join's journal to this node's folder.
+
+    Raises the errors of ``Store.transact``.
+    """
     if "page" not in notes:
         return
     path = f"nodes/{store.node}/{notes['page']}"

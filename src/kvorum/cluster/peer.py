@@ -1,6 +1,6 @@
 """Sends a join request to a node of the cluster over its API, with root's password or a join token.
 
-That node answers it in ``methods.admitting``.
+The other node answers in ``methods.admitting``, or in ``methods.tokens`` if the request has a token.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ WITHDRAW = "/kvorum/cluster/join/withdraw"
 
 
 class RemotePeer:
-    """The peer behind an open connection. Raises the errors of ``RemoteNode``."""
+    """The admitting node, reached over an open connection. Its methods raise the errors of ``RemoteNode``."""
 
     def __init__(
         self, remote: RemoteNode, node: str, parameters: Mapping[str, str], secret: str | None = None
     ) -> None:
-        """``secret`` is that of a join token. Without one, the connection must be logged in."""
+        """``secret`` is the secret of a join token. Without one, the connection must be logged in."""
         self._remote, self._node, self._parameters = remote, node, parameters
         self._secret = secret
 

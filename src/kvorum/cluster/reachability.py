@@ -20,7 +20,7 @@ Ring = Mapping[int, str]
 async def silent_links(
     own: Ring, nodes: Mapping[str, Ring], port: int = PORT, probe_s: float = PROBE_S
 ) -> dict[str, list[int]]:
-    """Returns the links of each node on which it did not answer. All links are tried at the same time."""
+    """Returns, for each node, the links on which it did not answer. All links are tried at the same time."""
     tries = [(name, link) for name, ring in nodes.items() for link in ring if link in own]
     answers = await asyncio.gather(
         *(_answers(own[link], nodes[name][link], port, probe_s) for name, link in tries)
@@ -35,7 +35,7 @@ async def silent_links(
 def reach_refusals(own: Ring, nodes: Mapping[str, Ring], silent: Mapping[str, list[int]]) -> list[str]:
     """Returns why a node can't join with these addresses. Pure.
 
-    A node that answers on no link counts as off and is ignored, if another node answers.
+    A node that answers on no link is assumed to be powered off and is ignored, unless no node answers at all.
     """
     off = [name for name, ring in nodes.items() if set(silent.get(name, ())) >= set(ring) & set(own)]
     asked = [name for name in nodes if name not in off] or list(nodes)

@@ -20,9 +20,9 @@ from kvorum.core.errors import AuthenticationError, KvorumError, Unreachable
 PORT = 8006
 _FINGERPRINT = re.compile(r"([A-Fa-f0-9]{2}:){31}[A-Fa-f0-9]{2}")
 GONE_S = 20
-"""Seconds after which a silent peer counts as lost. Short interruptions of a network don't reach this."""
+"""Seconds after which a silent peer counts as lost. This is long enough to survive a brief outage."""
 _LIMIT = aiohttp.ClientTimeout(total=180, connect=10)
-"""A node that asks to join may have to wait for another one that is just joining."""
+"""The timeout of a call. It is long, because a join request may have to wait for another node's join."""
 
 
 async def peer_fingerprint(host: str, port: int = PORT, *, timeout: float = 10.0) -> str:

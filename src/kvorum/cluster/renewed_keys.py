@@ -1,8 +1,8 @@
 """Renews the keys of the whole cluster: those that sign logins, and those of the certificates.
 
-Every node has all of them, so whoever has an old node or a stolen disk could make tickets for root. One
-transaction changes all keys, and the daemons use them from the next connection on. ``corosync_key`` renews
-Corosync's own key.
+Every node has all these keys, so anyone with a retired node or a stolen disk could forge tickets for root.
+One transaction changes all keys, and the daemons use them from the next connection on. ``corosync_key``
+renews Corosync's own key.
 """
 
 from __future__ import annotations

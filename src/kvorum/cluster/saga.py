@@ -23,7 +23,7 @@ C = TypeVar("C")
 
 
 class SequenceFailed(KvorumError):
-    """A step failed, and all begun steps were undone. The sentence has the step and the cause."""
+    """A step failed, and all begun steps were undone. The message names the step and the cause."""
 
 
 class Unfinished(KvorumError):
@@ -41,12 +41,12 @@ class Step(Generic[C]):
 
 @dataclass(frozen=True, slots=True)
 class Plan(Generic[C]):
-    """The steps in their order, which work on a ``C``. From the step ``commit`` on, nothing is undone."""
+    """A sequence of steps, each of which takes a ``C``. From the step ``commit`` on, nothing is undone."""
 
     kind: str
     actions: tuple[Step[C], ...]
     commit: str
-    """The name of a step."""
+    """The name of the first step after the commit point."""
 
     @property
     def steps(self) -> tuple[str, ...]:
@@ -84,7 +84,7 @@ class Undo:
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """All steps are finished, or with ``failure``, all begun steps are undone."""
+    """The plan has ended: all steps are finished or, if ``failure`` is set, all begun steps are undone."""
 
     failure: str = ""
 
@@ -113,17 +113,17 @@ def interrupted(plan: Plan[C], state: State, reason: str) -> State:
 
 
 class Change(msgspec.Struct, frozen=True):
-    """The record of a plan on disk. Later versions must be able to read it, so fields may only be added."""
+    """The record of a plan on disk. Fields may only be added, because a later Kvorum must read it."""
 
     kind: str
     """The plan's kind."""
     state: State
     notes: dict[str, str]
-    """The steps' notes, which may contain a key."""
+    """The values that the steps record for later steps and for recovery. They may include secret keys."""
 
 
 class Journal:
-    """Records the one change that may be in progress, so that it can be finished after the daemon's end."""
+    """Records the change in progress, so that it can be finished or undone after a restart of the daemon."""
 
     def __init__(self, path: Path) -> None:
         self._intent = Intent(path, Change)

@@ -120,7 +120,7 @@ async def finish(cluster: Cluster, renaming: Renaming | None = None) -> bool:
 
 
 async def _say_until_a_change_begins(cluster: Cluster, log: Callable[[str], None]) -> bool:
-    """Send withdrawals, but stop when a join begins: an old withdrawal must not remove it from the list."""
+    """Send withdrawals, but stop when a join begins: an old withdrawal must not cancel the new join."""
     cluster.begun.clear()
     said = asyncio.ensure_future(cluster.withdrawals.say(_say_withdrawal, log))
     begun = asyncio.ensure_future(cluster.begun.wait())
@@ -173,7 +173,7 @@ async def renew(store: Store, paths: Paths, every_s: float = RENEW_EVERY_S) -> N
 
 
 async def finish_device(changer: Changer) -> None:
-    """Finish or undo an interrupted change of the QDevice. Raises ``KvorumError`` for another attempt."""
+    """Finish or undo an interrupted change of the QDevice. Raises ``KvorumError`` if it must be retried."""
     try:
         await recover_device(changer, _warn)
     except SequenceFailed as error:  # it is undone, so nothing is left to do

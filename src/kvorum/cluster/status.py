@@ -111,7 +111,7 @@ def nodes_text() -> str:
 
 
 def _look_or_say_why() -> ClusterView:
-    """Like ``look``, but the ``CorosyncGone`` of a stopped Corosync has the cause, if this node knows it."""
+    """Like ``look``, but if Corosync is stopped and this node has lost its address, the error says so."""
     try:
         return look()
     except CorosyncGone as error:
@@ -181,7 +181,8 @@ def explain_view(view: ClusterView, store: StoreAccess | None = None) -> Explana
 def store_word(etc_pve: Path, wait_s: float = STORE_S) -> tuple[StoreAccess, bool, dict[str, str], list[str]]:
     """Returns the store's state, whether HA manages anything, the refused edits, and all nodes' warnings.
 
-    The warnings include different versions of Kvorum. A store that hangs only delays this by ``wait_s``.
+    One of the warnings is about nodes that run different versions of Kvorum. If the store hangs, the call
+    returns after ``wait_s``.
     """
     read: list[tuple[bytes, bool, NodeVersions]] = []
     asking = threading.Thread(target=lambda: read.extend(_ask_store(etc_pve)), daemon=True)
@@ -230,7 +231,7 @@ def _noted_versions(etc_pve: Path) -> NodeVersions:
 
 
 def status_block(view: ClusterView, now: float) -> str:
-    """Returns the text of ``pvecm status`` in its known format. ``now`` is in Unix seconds."""
+    """Returns the text of ``pvecm status`` in the format that scripts parse. ``now`` is in Unix seconds."""
     info = view.local
     lines = [
         *_title("Cluster information"),
@@ -260,14 +261,15 @@ def status_block(view: ClusterView, now: float) -> str:
 
 
 def nodes_block(view: ClusterView) -> str:
-    """Returns the text of ``pvecm nodes`` in its known format."""
+    """Returns the text of ``pvecm nodes`` in the format that scripts parse."""
     return "\n" + "\n".join(_membership(view, decimal=True)) + "\n"
 
 
 def quorum_block(explanation: Explanation, more: Sequence[str] = (), first: str = "") -> str:
-    """Returns the explanation of the quorum, which follows the known text.
+    """Returns the explanation of the quorum, which ``pvecm status`` prints after ``status_block``.
 
-    ``first`` is the cause if this node knows it. Starting other nodes would then not help.
+    ``first`` is a local cause of the lost quorum, such as a missing address. It replaces the advice to start
+    other nodes, which would not help.
     """
     said = [*explanation.sentences, *more]
     if first:

@@ -2,8 +2,8 @@
 
 This is the first step of such a join, and it is undone with the join. A guest consists of its configuration
 with its snapshots, and of its volumes. Volumes that no configuration names are included, because under the
-old id they would belong to another guest. The join's notes have all old and new names, so both directions can
-be repeated.
+old id they would belong to another guest. The join's notes have all old and new names, so the renumbering and
+its undo can both be repeated.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ def free_ids(clashing: Collection[str], taken: Collection[str]) -> dict[str, str
 
 
 async def draft(storages: Storages, own: Mapping[str, str], taken: Collection[str]) -> Renumbering:
-    """Returns the changes after which none of the node's guests has an id from ``taken``.
+    """Plans new ids and volume names for the node's guests whose ids are in ``taken``.
 
     ``own`` maps the guests' ids to their configurations. Ids that have volumes on a storage are not free.
     Raises ``Conflict`` with all reasons against it: a storage with the guests' disks does not answer or can't

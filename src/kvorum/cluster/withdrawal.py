@@ -1,7 +1,8 @@
 """Keeps withdrawals of failed joins that the peer has not received yet, and sends them again.
 
-The node is independent again by then, but the peer may list it and wait for its votes. So the node stores on
-disk what the peer needs to know, and repeats it until the peer answers.
+A withdrawal asks the admitting node (the peer) to remove this node from its list. After a failed join, this
+node is standalone again, but the peer may still list it and wait for its votes. So this node saves the
+withdrawal on disk, and resends it until the peer answers.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from kvorum.corosync import Configuration, DocumentError
 KEPT_S = 86_400.0
 """Seconds for which a withdrawal is repeated. The peer keeps the secret for the same time."""
 LATE_S = 150.0
-"""Seconds after a join request in which the peer may still list the node, because it handled others first."""
+"""Seconds after a join request in which the peer may yet add the node, after serving other joins first."""
 
 
 class Withdraw(Protocol):
@@ -31,7 +32,7 @@ class Withdraw(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Withdrawal:
-    """A join that a peer still has to withdraw. Times are in Unix seconds."""
+    """A failed join that the peer has yet to undo. Times are in Unix seconds."""
 
     node: str
     host: str

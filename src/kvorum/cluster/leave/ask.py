@@ -1,7 +1,7 @@
 """Asks the other nodes whether they removed this one, which it can't know while it is cut off from them.
 
-It asks over TLS, and trusts the cluster's CA and each node's name. The others only answer about the node
-whose certificate fingerprint the request gives.
+The request uses TLS, and verifies each node's name against the cluster's CA. It contains the fingerprint of
+this node's certificate, and the others answer only about the node with that certificate.
 """
 
 from __future__ import annotations
@@ -49,11 +49,11 @@ async def _ask(
         row = body.get("data") if response.status == 200 and isinstance(body, dict) else None
         return Removed(row["node"], known, int(row["time"]), row["by"]) if isinstance(row, dict) else None
     except (aiohttp.ClientError, TimeoutError, OSError, ValueError, KeyError):
-        return None  # a node that does not answer counts as no answer
+        return None  # an unreachable node or a malformed answer proves nothing
 
 
 def sentence(removed: Removed, cluster: str) -> str:
-    """Returns the sentence with which a removed node explains its state."""
+    """Returns the message that tells the admin of a removed node what happened and what to do."""
     when = datetime.fromtimestamp(removed.time, UTC).strftime("%Y-%m-%d %H:%M UTC")
     return (
         f"this node was removed from cluster '{cluster}' by {removed.by} at {when}, so its data is "

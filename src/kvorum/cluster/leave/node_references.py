@@ -1,7 +1,7 @@
 """Removes one node from the cluster's files, and leaves the rest of each text unchanged. Pure.
 
-A setting for this node alone is removed, because it would apply to all nodes without the name. A list of
-nodes loses one name.
+A list of nodes just loses the node's name. An entry that names only this node is removed or disabled, because
+without the name it would apply to all nodes.
 """
 
 from __future__ import annotations
@@ -104,7 +104,7 @@ def _jobs(text: str, names: Names) -> tuple[str, Notes]:
 
 
 def _users(text: str, names: Names) -> tuple[str, Notes]:
-    """Remove rights on the node, so that a later node of the same name starts without them."""
+    """Remove the node's ACL entries, so that a later node of the same name does not inherit them."""
     gone, kept = 0, []
     for line in plain_text.lines(text):
         parts = line.split(":")
@@ -148,7 +148,7 @@ def _manager_status(text: str, names: Names) -> tuple[str, Notes]:
 
 
 def _joined(kept: list[str], text: str) -> str:
-    """Join the lines. The end of the text stays as it was."""
+    """Join the lines. The result ends with a newline only if ``text`` did."""
     new = "".join(kept)
     return new if text.endswith("\n") else new.removesuffix("\n")
 

@@ -14,20 +14,20 @@ from kvorum.corosync import Configuration
 
 @dataclass(frozen=True, slots=True)
 class Leaver:
-    """The node that is to go, as the checking node sees it."""
+    """The node that leaves or is removed, as the checking node sees it."""
 
     node: str
     online: bool
     guests: tuple[str, ...]
     """The vmids whose configurations are in the node's folder."""
     joined: bool = True
-    """Whether the node has a certificate, which is the last thing that a join makes."""
+    """Whether the node finished its join. The sign is its certificate, which a join creates last."""
 
 
 def removal_refusals(
     configuration: Configuration, leaver: Leaver, self_name: str, *, force: bool = False
 ) -> list[str]:
-    """Returns why ``self_name`` can't remove a node. ``force`` also removes the guests of a dead node."""
+    """Returns why ``self_name`` can't remove a node. With ``force``, the node may still have guests."""
     node = leaver.node
     if node == self_name:
         return [f"Cannot delete myself from cluster! Run 'pvecm leave' on '{node}' instead"]

@@ -71,8 +71,8 @@ def draft(store: Store, node: str, who: str, now: float) -> Removal | None:
 async def remove(store: Store, node: str, who: str, guests: tuple[str, ...] = ()) -> Removal | None:
     """Remove the node, and retry if the store changes at the same time. Returns ``None`` if it is not listed.
 
-    ``guests`` are the guests that are removed with the node. Raises ``Conflict`` if the node has got others,
-    and the errors of ``Store.transact``.
+    ``guests`` are the guests that are removed with the node. Raises ``Conflict`` if other guests have moved
+    to the node since, and the errors of ``Store.transact``.
     """
     for attempt in range(_ATTEMPTS):
         if more := [vmid for vmid in guests_of(store, node) if vmid not in guests]:
@@ -107,7 +107,7 @@ def guests_of(store: Store, node: str) -> tuple[str, ...]:
 
 
 def own_fingerprint(store: Store, node: str) -> str:
-    """Returns the fingerprint of the certificate that a node uses between nodes, or an empty text."""
+    """Returns the fingerprint of a node's cluster certificate (``pve-ssl.pem``), or an empty text."""
     file = store.read(f"nodes/{node}/pve-ssl.pem")
     try:
         return fingerprint(file.data) if file else ""
@@ -126,7 +126,7 @@ def _remembered(store: Store, node: str, who: str, now: float, expect: list[Expe
 
 
 def _tokens_forgotten(store: Store, node: str, expect: list[Expect]) -> list[Operation]:
-    """Remove the tokens with which the node joined, so that they can't remove a later node of the same name.
+    """Remove the tokens with which the node joined, so they can't withdraw a later node of that name.
 
     A node whose join never finished keeps its token, to try again.
     """

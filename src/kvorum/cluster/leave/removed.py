@@ -48,5 +48,5 @@ def find(text: str, fingerprint: str) -> Removed | None:
 
 
 def names(file: File | None) -> frozenset[str]:
-    """Returns the names of the nodes in the store's file."""
+    """Returns the names of the removed nodes. ``file`` is ``removed-nodes.json``, if it exists."""
     return frozenset(row.node for row in read(file.text)) if file is not None else frozenset()

@@ -17,7 +17,7 @@ _logger = logging.getLogger(__name__)
 
 
 async def watch_for_removal(cluster: Cluster, again_s: float = AGAIN_S) -> None:
-    """Wait until another node says that this one was removed, then make it read-only with the reason."""
+    """Wait until another node says that this one was removed, then mark it as removed and stop Corosync."""
     store, host = cluster.store, cluster.host
     memberships = store.watch_membership()
     changed = asyncio.ensure_future(anext(memberships))

@@ -1,8 +1,8 @@
 """Makes this node leave its cluster, step by step, and continues a leave that was interrupted.
 
-The only point of no return is the transaction that removes the node from the list. The node makes it itself,
-while it is still a member. If the answer is lost, the node asks the others whether it happened. All later
-steps are repeated until they succeed.
+The only point of no return is the transaction that removes the node from the list. The node commits this
+transaction itself, while it is still a member. If the answer is lost, the node asks the others whether it
+happened. All later steps are repeated until they succeed.
 """
 
 from __future__ import annotations
@@ -75,10 +75,10 @@ LEAVE: Plan[Leaving] = Plan(
 
 
 async def leave(cluster: Cluster, who: str, log: Log, *, removed: bool, last: bool) -> None:
-    """Make this node independent. Raises ``SequenceFailed`` if it remains a member.
+    """Make this node a standalone node. Raises ``SequenceFailed`` if it remains a member.
 
-    ``removed``: the cluster has removed it already. ``last``: it is the cluster's only node, and keeps its
-    files.
+    ``removed`` means that the cluster has already removed the node. ``last`` means that it is the cluster's
+    only node, which keeps its database.
     """
     notes = {"backup": cluster.host.new_backup(), "who": who}
     notes |= {"removed": "1"} if removed else {}
@@ -88,7 +88,7 @@ async def leave(cluster: Cluster, who: str, log: Log, *, removed: bool, last: bo
 
 
 async def recover_leave(cluster: Cluster, log: Log) -> None:
-    """Finish or undo a leave that was interrupted by the end of the daemon."""
+    """Finish or undo a leave that was interrupted when the daemon stopped."""
     found = cluster.journal.load()
     if found is None or found[0] != LEAVE.kind:
         return

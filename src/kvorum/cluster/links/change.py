@@ -7,8 +7,8 @@ error: nodelist or quorum.expected_votes must be configured"). To change its add
 the configuration for a moment (``readdress``).
 
 A change therefore consists of one or two new versions of corosync.conf, and all nodes apply each one before
-the next. Invariant: no version changes an address in place. From any version in between, a change can be
-continued or undone: both lead from the present configuration to the wanted addresses.
+the next. Invariant: no version changes an address in place. A change can be continued or undone from any
+intermediate version, because each step is computed from the present configuration and the wanted addresses.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Change:
 
     @property
     def aside(self) -> str:
-        """The node that leaves the configuration during the change, without Corosync. Usually empty."""
+        """The node that is taken out of corosync.conf during the change. Empty except in ``Readdress``."""
         return ""
 
     def reached(self, now: Configuration) -> bool:
@@ -91,7 +91,7 @@ def addresses_of(configuration: Configuration, link: int) -> dict[str, str]:
 
 
 def ending(now: Configuration, change: Change) -> Change:
-    """Returns what ends an interrupted change: itself if it is complete, else the change that undoes it."""
+    """Returns how to finish an interrupted change: the change itself if it is complete, else its reverse."""
     return change if change.reached(now) else change.back
 
 
@@ -114,7 +114,7 @@ def removed(now: Configuration, link: int) -> Change:
 
 
 def refusals(now: Configuration, change: Change, online: Set[str], *, force: bool = False) -> list[str]:
-    """Returns why a change is refused, one sentence for each reason. ``force`` skips offline nodes."""
+    """Returns why a change is refused, one sentence for each reason. ``force`` allows offline nodes."""
     link, found = change.link, []
     if link not in range(MAX_LINKS):
         return [f"there is no link {link}; links have the numbers 0 to {MAX_LINKS - 1}"]

@@ -27,7 +27,7 @@ from kvorum.store import Delete, Expect, File, Operation, Store, Write
 CONNECT_S = 15.0
 """Seconds in which all nodes have to connect over the new addresses."""
 ASIDE_TIMES = 3
-"""The factor by which this time is longer if a node's Corosync has to restart."""
+"""The factor by which ``CONNECT_S`` is extended if a node's Corosync has to restart."""
 _LOOK_S = 0.3
 _ATTEMPTS = 10
 CHECK = "/kvorum/nodes/{node}/links/check"
@@ -60,7 +60,7 @@ class Relinker:
     # Checks before a change
 
     async def check(self, change: Change, *, force: bool = False) -> None:
-        """Raise ``Conflict`` with everything that any node has against the change."""
+        """Check the change on all online nodes. Raises ``Conflict`` with every reason against it."""
         _, now = self._configured()
         online, ids = self._online(), set(self._ids_online().values())
         there: set[str] = set()
@@ -85,7 +85,7 @@ class Relinker:
     async def _there_already(self, change: Readdress) -> set[str]:
         """Returns the node whose address changes, if it already answers at the new one.
 
-        It then gets the new version from the others by itself.
+        Such a node fetches the new corosync.conf from the others by itself.
         """
         own = change.after.get(self._store.node)
         if own is None or change.aside == self._store.node:
@@ -94,10 +94,10 @@ class Relinker:
         return set() if unreached else {change.aside}
 
     async def _unreached(self, change: Change, online: set[str], there: set[str]) -> list[str]:
-        """Returns the nodes' errors with the new addresses. All connections from and to these are tried.
+        """Tests all connections from and to the new addresses, and returns the errors.
 
-        The nodes in ``there`` already answer at their new address. They may have lost the old one, at which
-        they are asked.
+        The nodes in ``there`` already answer at their new address. A failed request to one of them is no
+        error, because the request goes to the old address, which the node may have lost.
         """
 
         async def ask(node: str) -> list[str]:
@@ -232,9 +232,10 @@ class Relinker:
     async def _go(
         self, change: Change, who: str, log: Log, *, begins: bool = False, back: bool = False
     ) -> None:
-        """Write one version after the other, and wait until all present nodes run it.
+        """Write the change's versions one by one, and wait after each until all present nodes run it.
 
-        On the way back, a node that does not run it is only logged.
+        A node that does not run a version in time is an error. With ``back`` (undo or recovery), it is only
+        logged.
         """
         for _ in range(_ATTEMPTS):
             file, now = self._configured()
@@ -326,10 +327,10 @@ class Relinker:
         return dict(await asyncio.gather(*(ask(node) for node in sorted(online))))
 
     async def _quorate_without(self, change: Change, now: Configuration) -> None:
-        """Restore the quorum of a node that is alone because the other one of two has left the configuration.
+        """Restore this node's quorum if the other of two nodes has not come back from its address change.
 
-        The present node expects only its own votes, as in ``withdrawing``. The node that left has no majority
-        by any version (``judge``).
+        This node lowers the expected votes by those of the other node, as in ``withdrawing``. That is safe,
+        because the other node has no majority under any version (``judge``).
         """
         if self._store.membership.quorate or not change.aside or change.aside in self._online():
             return

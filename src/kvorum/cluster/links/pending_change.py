@@ -1,7 +1,7 @@
 """Records a link change that was begun, for the node that has to finish it. Pure.
 
 The record is in the store and not in this node's intent log, so that another node can finish the change if
-this one is off. Later versions must be able to read it, so its fields stay as they are.
+this one is off. Later versions of Kvorum must be able to read it, so its fields stay as they are.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ FILE = "link-change.json"
 
 @dataclass(frozen=True, slots=True)
 class UnderWay:
-    """A change that was begun, and the node that began it and finishes it, even after a crash."""
+    """A change in progress, and the node that began it. That node also finishes it, even after a crash."""
 
     change: Change
     node: str

@@ -5,9 +5,9 @@ remove the node, and its Corosync stops as soon as its store has that version. W
 again with the same id, votes and other addresses. The node fetches that version and starts Corosync with it.
 Its guests keep running, and its /etc/pve is read-only for these seconds.
 
-Invariant: the node's Corosync never runs with another address on link 0 than the others have for it, except
-when it is alone. The two partitions can't both be quorate: each step changes the votes of one node
-(``judge``), and by the old version, the node that has left has no majority.
+Invariant: the node's Corosync always runs with the address on link 0 that the others have for it, unless the
+node is alone in its partition. The two partitions can't both be quorate: each step changes the votes of one
+node (``judge``), and under the old version, the node that has left has no majority.
 """
 
 from __future__ import annotations

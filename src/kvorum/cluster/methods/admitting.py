@@ -44,18 +44,18 @@ async def add_node(ctx: Context, p: AddNode) -> Added:
 
 
 async def take_in(ctx: Context, request: Admission, who: str, secret: str | None = None) -> Added:
-    """List the node, bind its join token to it, and return what it needs when Corosync runs the new list.
+    """Add the node to corosync.conf, wait for the reload, and return Corosync's key and configuration.
 
-    ``secret`` is the token with which the node came. A node without one gets a token that can only remove the
-    node from the list again. Raises ``Conflict`` with all refusals, ``NoQuorum``, and the errors of
-    ``Store.transact``.
+    ``secret`` is the secret of the node's join token, which is then bound to the node. A node without a token
+    gets one that is already bound to it, so that it can withdraw its join. Raises ``Conflict`` with all
+    refusals, ``NoQuorum``, and the errors of ``Store.transact``.
     """
     store, cluster = ctx.store, ctx.service(Cluster)
     asked, withdrawal = False, secret
     until = asyncio.get_running_loop().time() + TURN_WAIT_S
     for _ in range(_ATTEMPTS):
         if not asked and _is_left_over(store, request):
-            # The node's first join was interrupted on one of the two sides, and this is the second.
+            # An earlier join of this node was interrupted on either side, so remove its entry first.
             await take_off(store, request.node, who)
         await _turn(store, request.node, until)
         if not store.membership.quorate and not asked:
@@ -84,8 +84,8 @@ async def take_in(ctx: Context, request: Admission, who: str, secret: str | None
             except Conflict:
                 continue  # another node joined at the same time
             except OutcomeUnknown:
-                # The change may have ended the quorum that its answer needed. If it is in the store, it is
-                # this one.
+                # The change may have cost the quorum before it was confirmed. With ``force``, the next
+                # attempt accepts the node's entry if it was written.
                 request, asked = replace(request, force=True), True
                 continue
         from kvorum.cluster.config_sync import wait_until_followed  # only pvedaemon needs this
@@ -102,7 +102,7 @@ async def take_in(ctx: Context, request: Admission, who: str, secret: str | None
 
 
 def _with_import(store: Store, request: Admission) -> tuple[list[Operation], list[Expect]]:
-    """Returns the operations that add the node's guests and storages. Raises ``Conflict`` if one can't be."""
+    """Returns the operations that add the node's guests and storages. Raises ``Conflict`` for a clash."""
     try:
         brought = read_import(request.brought)
     except ValueError as error:
@@ -159,7 +159,7 @@ def _is_left_over(store: Store, request: Admission) -> bool:
 
 
 def _joining(store: Store, but: str) -> list[str]:
-    """Returns the listed nodes without a certificate, which is the last thing that a join makes."""
+    """Returns the nodes that are still joining: they are listed, but have no certificate yet."""
     nodes = configured(store)[1].nodes
     return [n.name for n in nodes if n.name != but and not own_fingerprint(store, n.name)]
 
@@ -168,7 +168,7 @@ async def _turn(store: Store, node: str, until: float) -> None:
     """Wait until no other node is joining, at most until ``until``."""
     loop = asyncio.get_running_loop()
     while _joining(store, node) and loop.time() < until:  # noqa: ASYNC110
-        await asyncio.sleep(_LOOK_S)  # the list and the folder change with different events
+        await asyncio.sleep(_LOOK_S)  # no single event covers both the node list and the certificate
 
 
 def _why(store: Store, node: str) -> str:

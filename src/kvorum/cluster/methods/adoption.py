@@ -1,4 +1,4 @@
-"""Implements ``pvecm adopt``, with which an admin gives up lost nodes that may have later changes."""
+"""Implements ``pvecm adopt``, which continues without lost nodes even though they may have newer changes."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ async def waiting_for(ctx: Context, p: NoParameters) -> str:
 @method("POST", "/kvorum/cluster/adopt", permission=RootOnly(), protected=True, task=True,
         commands=(Command("pvecm adopt"),))  # fmt: skip
 async def adopt(ctx: Context, p: Adopt) -> Work:
-    """Continue without the missing nodes. If they know newer changes, these are lost."""
+    """Continue without the missing nodes. Any newer changes that only they have are lost."""
     waiting, who, store = _waiting(ctx.store.membership), ctx.identity.name, ctx.store
     if not p.yes:
         raise ParameterError(

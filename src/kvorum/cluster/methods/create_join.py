@@ -1,7 +1,8 @@
 """API methods that create a cluster and join one.
 
 A join first asks the cluster whether it is possible (``join_checks``), then takes the steps in
-``cluster.create_join``. One of them calls the method in ``admitting`` on a node of the cluster.
+``cluster.create_join``. One of these steps calls a node of the cluster, which answers in ``admitting``, or in
+``tokens`` if the join uses a token.
 """
 
 from __future__ import annotations

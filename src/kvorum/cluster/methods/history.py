@@ -1,6 +1,6 @@
 """Lists, shows, compares and restores earlier versions of the files in /etc/pve.
 
-A revision is the content of a file until a change. Each node keeps its own list for some days, so a
+A revision is the content that a file had before one change. Each node keeps its own list for some days, so a
 revision's number is only valid on its node. Only root may see contents, because they include keys and
 passwords. Only root may restore them, because an old user.cfg brings back old rights.
 """
@@ -192,9 +192,9 @@ async def restore(ctx: Context, p: Restored) -> str:
 
 
 def store_path(text: str, node: str) -> str:
-    """Returns the store's path for a path as people write it: below /etc/pve, or through the links there.
+    """Converts a path as users write it to a store path. Resolves ``local``, ``qemu-server`` and ``lxc``.
 
-    Raises ``ParameterError`` if the path is empty.
+    A leading ``/etc/pve/`` is optional. Raises ``ParameterError`` if the path is empty.
     """
     path = text.removeprefix(_MOUNT).strip("/")
     first, _, rest = path.partition("/")

@@ -87,7 +87,7 @@ class Check(OnNode):
     commands=(Command("pvecm link add", "link", "addresses"),),
 )
 async def add_link(ctx: Context, p: Addition) -> Work:
-    """Add a link to the cluster. Each node needs an address on it that the others reach."""
+    """Add a link to the cluster. Each node needs an address on it that the others can reach."""
     relinker = _relinker(ctx)
     _, now = configured(ctx.store)
     addresses = await _addresses(ctx, now, p.addresses)
@@ -115,7 +115,7 @@ async def set_link(ctx: Context, p: Move) -> Work:
     """Change a node's addresses on existing links. They are changed one after another, and each is tested.
 
     A new address on link 0 takes the node out of the cluster for some seconds: its guests keep running, and
-    its /etc/pve is read-only. This has to be called on another node.
+    its /etc/pve is read-only. Request such a change on one of the other nodes.
     """
     relinker = _relinker(ctx)
     links = p.links()

@@ -25,7 +25,7 @@ class LinkStatusRow(TypedDict):
     latency_us: int
     """Round trip time, as Corosync's average over at most ten minutes."""
     loss_percent: float | None
-    """The loss in the last minute's pings, or ``None`` if there are too few."""
+    """The percentage of the last minute's pings that were lost, or ``None`` if too few were sent."""
     downs: int
     """How often the link went down since the node's Corosync started."""
 

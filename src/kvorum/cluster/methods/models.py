@@ -155,7 +155,7 @@ class Child(TypedDict):
 
 
 class Added(TypedDict):
-    """What a node needs to start as a member."""
+    """The answer to a join request: Corosync's key and configuration for the new node."""
 
     corosync_authkey: str
     corosync_conf: str
@@ -199,7 +199,8 @@ class CautionRow(TypedDict):
 class QuorumRow(TypedDict):
     """An explanation of the cluster's quorum.
 
-    ``quorate`` is the state in Corosync, ``writable`` that in the store. Changes need both.
+    ``quorate`` says whether Corosync has quorum, and ``writable`` whether the store accepts changes. A change
+    needs both.
     """
 
     quorate: bool
@@ -216,7 +217,7 @@ class QuorumRow(TypedDict):
     sentence: str
     sentences: list[str]
     reason: NotRequired[str]
-    """The store's reason why nothing can be changed on this node."""
+    """Why the store is read-only on this node."""
     refused: NotRequired[dict[str, str]]
     """Refused edits of corosync.conf: the node, and the reason."""
 

@@ -17,7 +17,7 @@ _WORDS = {OWN: "custom", FORMER: "former", NODE: "cluster"}
 
 
 class PageCertificate(TypedDict):
-    """The certificate of a node's web interface, and the one that it would have after the switch."""
+    """The certificate that a node's web interface uses, and the one that ``pvecm takecert`` switches to."""
 
     shows: str
     """``custom``, ``former`` (from before the join) or ``cluster``."""
@@ -85,5 +85,5 @@ async def page_certificate(ctx: Context, p: OneNode) -> PageCertificate:
     commands=(Command("pvecm takecert", "node"),),
 )
 async def take_certificate(ctx: Context, p: OneNode) -> bool:
-    """Make a node's page use the cluster's certificate instead of the one from before its join."""
+    """Make a node's web interface use the cluster's certificate instead of the one from before its join."""
     return await take(ctx.store, p.node, ctx.identity.name)

@@ -1,4 +1,4 @@
-"""API methods that set up, remove and show the QDevice, also the ones that nodes call on each other."""
+"""API methods that set up, remove and show the QDevice, including those that nodes call on each other."""
 
 from __future__ import annotations
 
@@ -272,7 +272,7 @@ async def take_away(ctx: Context, p: Removal) -> Work:
 
 @method("POST", f"{_NODE}/check", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def check_node(ctx: Context, p: CheckNode) -> Checked:
-    """Whether corosync-qdevice is installed on the node, and why it can't reach QNetd if it can't."""
+    """Check that the node has corosync-qdevice, reaches QNetd, and can run the heuristics command."""
     device = ctx.service(LocalDevice)
     return Checked(
         installed=device.installed(),
@@ -283,7 +283,7 @@ async def check_node(ctx: Context, p: CheckNode) -> Checked:
 
 @method("POST", f"{_NODE}/install", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def install_on_node(ctx: Context, p: OnNode) -> None:
-    """Install corosync-qdevice on the node where it is missing."""
+    """Install corosync-qdevice on the node if it is missing."""
     device = ctx.service(LocalDevice)
     if not device.installed():
         await device.install()
@@ -291,7 +291,7 @@ async def install_on_node(ctx: Context, p: OnNode) -> None:
 
 @method("POST", f"{_NODE}/follow", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def follow_on_node(ctx: Context, p: OnNode) -> Followed:
-    """Make the node what the store says of the QDevice, now."""
+    """Apply the store's QDevice settings on the node now."""
     return await ctx.service(DeviceFollower).now()
 
 
@@ -383,7 +383,7 @@ def _server(p: SshHost) -> str:
 
 
 def _check_known(store: Store, address: str, shown: str) -> bool:
-    """Returns whether the key is the last setup's. Raises ``Conflict`` if that one was different."""
+    """Returns whether the last setup saved this key for the host. Raises ``Conflict`` if it saved another."""
     file = store.read(HOST_KEY_FILE)
     known, _, expected = file.text.strip().partition(" ") if file else ("", "", "")
     if known != address:

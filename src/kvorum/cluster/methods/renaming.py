@@ -26,7 +26,7 @@ from kvorum.store import Store
 from kvorum.tasks import TaskRunner
 
 LINGER_S = 3.0
-"""Seconds between the end of the task and the daemon's restart, in which clients can read the task's end."""
+"""Seconds between the end of the task and the daemon's restart, so that clients can read the result."""
 
 
 class NewName(Parameters):

@@ -50,7 +50,7 @@ class Withdraw(Parameters):
 
 
 class Made(TypedDict):
-    """A new token. Its text is only shown here."""
+    """A new join token. Its text is returned only this once."""
 
     id: str
     token: str
@@ -135,7 +135,7 @@ async def revoke(ctx: Context, p: Revoke) -> None:
 
 @method("POST", "/kvorum/cluster/join/information", permission=Anyone(), protected=True)
 async def join_information(ctx: Context, p: Secret) -> JoinRows:
-    """Get what a node with a join token checks before it joins."""
+    """Get the cluster's join protocol version, nodes and guests, for a node that has a join token."""
     from kvorum.cluster.admission import JOIN_API_VERSION
 
     async with ctx.service(Throttle).attempt(ctx.identity.address, _THROTTLED):
@@ -155,7 +155,7 @@ async def admit_by_token(ctx: Context, p: Admit) -> Added:
 
 @method("POST", "/kvorum/cluster/join/withdraw", permission=Anyone(), protected=True)
 async def withdraw_by_token(ctx: Context, p: Withdraw) -> None:
-    """Remove a node whose join failed, by its join token."""
+    """Remove a node whose join failed. The node authenticates with its join token."""
     async with ctx.service(Throttle).attempt(ctx.identity.address, _WITHDRAWN):
         if not _tokens(ctx.store)[1].brought(p.secret, p.node):
             raise AuthenticationError(f"node '{p.node}' did not use this join token")

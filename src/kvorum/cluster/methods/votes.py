@@ -1,6 +1,6 @@
 """Implements ``pvecm votes`` and ``pvecm expected``.
 
-A node's votes are changed in steps of one, which all present nodes apply.
+A node's votes change by one at a time, and all present nodes apply each step before the next.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class Forecast(QuorumRow):
 
 @method("GET", "/kvorum/cluster/votes", permission=Privilege("/", "Sys.Audit"), protected=True)
 async def forecast(ctx: Context, p: NewVotes) -> Forecast:
-    """Explain the quorum as it would be if a node had another number of votes, and what forbids that now."""
+    """Explain the quorum that would result from changing a node's votes, and any reasons against it."""
     _, old = configured(ctx.store)
     listed_node(old, p.node)
     refusals: list[str] = []
@@ -80,7 +80,7 @@ async def configuration(ctx: Context, p: NoParameters) -> str:
     commands=(Command("pvecm votes", "node", "votes"),),
 )
 async def set_votes(ctx: Context, p: Votes) -> Work:
-    """Change a node's number of votes. It is valid on all nodes at once."""
+    """Change a node's number of votes. The change takes effect on all nodes at once."""
     _, old = configured(ctx.store)
     listed = listed_node(old, p.node)
     if listed.votes != p.votes:
@@ -117,7 +117,7 @@ async def change_votes(store: Store, p: Votes, who: str, log: TaskLog) -> None:
         f"{old.quorum}"
     )
     for caution in cautions(_shape(store, old)):
-        log.line(f"note: {caution.sentence}")  # a warning would make the command exit with status 1
+        log.line(f"note: {caution.sentence}")  # a warning would end the task with the status WARNINGS
 
 
 @method(
@@ -152,7 +152,7 @@ async def _write(store: Store, file: File, new: Configuration, who: str) -> None
     try:
         await store.transact([Write(CONFIGURATION, new.text.encode())], [Expect.of(file)], who=who)
     except OutcomeUnknown:
-        # The change may have ended the quorum that its answer needed. If it is in the store, it is this one.
+        # The change may have cost the quorum before it was confirmed. It succeeded if the store has it.
         now = store.read(CONFIGURATION)
         if now is None or now.text != new.text:
             raise

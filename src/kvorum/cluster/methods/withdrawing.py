@@ -1,4 +1,4 @@
-"""Removes a node from the list whose join never finished, and first restores the quorum if necessary."""
+"""Removes a node whose join never finished from the node list, and first restores the quorum if necessary."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from kvorum.store import Store
 
 
 async def take_off(store: Store, node: str, who: str) -> None:
-    """Remove a node whose own join failed, so that its Corosync does not run.
+    """Remove a node whose join failed and whose Corosync is therefore not running.
 
-    A cluster that waits for the node's votes gets its quorum back first, because it expects the earlier
-    number of votes again. Raises ``Conflict`` if the node is online, and the errors of ``Store.transact``.
+    If the cluster has no quorum, its expected votes are first lowered to the total without this node. Raises
+    ``Conflict`` if the node is online, and the errors of ``Store.transact``.
     """
     if store.membership.is_online(node):
         raise Conflict(

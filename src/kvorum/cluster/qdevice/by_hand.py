@@ -1,6 +1,6 @@
-"""Sets up QNetd's host without SSH: an administrator runs printed commands there, and passes on their answer.
+"""Sets up QNetd's host without SSH: an admin runs printed commands there, and pastes their output here.
 
-The request that the commands sign is kept on this node in between.
+This node keeps the certificate request until the admin returns with the signed certificate.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class HostByHand:
         """Do nothing, because the commands have installed and started QNetd."""
 
     async def sign(self, request: Request) -> Signed:
-        """Returns the answer of the commands."""
+        """Returns the signed certificate from the commands' output."""
         return self._signed
 
 

@@ -1,7 +1,8 @@
 """Makes the cluster's certificate for QNetd, which QNetd's host signs and the store keeps for every node.
 
-The steps are those of corosync-qdevice-net-certutil(8). The request (its ``-r``) is made here and not in one
-node's database, so that all nodes are alike: they import the same two files (its ``-i`` and ``-m``).
+The steps are those of corosync-qdevice-net-certutil(8). That tool creates the request (``-r``) in one node's
+database. This module creates it instead, so that all nodes are alike: each imports the same two files with
+the tool's ``-i`` and ``-m``.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ class Bundle:
 
     @property
     def digest(self) -> str:
-        """Identifies the bundle."""
+        """A SHA-256 digest that identifies the bundle."""
         return hashlib.sha256(self.authority + b"\0" + self.pair).hexdigest()
 
 
@@ -100,7 +101,7 @@ class Request:
 
 
 def authority_in(text: bytes) -> bytes:
-    """Returns the certificate in qnetd-cacert.crt, after its description. Raises ``KvorumError``."""
+    """Returns the PEM block of qnetd-cacert.crt, without the text before it. Raises ``KvorumError``."""
     found = _PEM.search(text)
     if found is None:
         raise KvorumError("qnetd-cacert.crt of QNetd contains no certificate")

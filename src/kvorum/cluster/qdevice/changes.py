@@ -52,7 +52,7 @@ class Vote(Protocol):
         ...
 
     async def state(self) -> str:
-        """Returns the state of corosync-qdevice's connection, for a sentence."""
+        """Returns the state of corosync-qdevice's connection, for an error message."""
         ...
 
 
@@ -79,7 +79,7 @@ class Changer:
     changing: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Held while a setup or removal is carried out, finished or undone."""
     left: asyncio.Event = field(default_factory=asyncio.Event)
-    """Set when a setup or removal has ended, successfully or not. Its remains are then cleaned up."""
+    """Set when a setup or removal has ended, successfully or not. This triggers the cleanup."""
 
     @asynccontextmanager
     async def alone(self) -> AsyncIterator[None]:
@@ -136,7 +136,7 @@ async def setup(
     """Set up the QDevice. Raises ``SequenceFailed`` after a failed setup was undone.
 
     ``known_host`` (server and fingerprint) is stored for the next setup, unless it is empty. ``request`` is
-    one that was signed already.
+    the certificate request of a manual setup, which is already signed.
     """
     changer.check_idle()
     old = bundle_in(changer.store)
@@ -159,7 +159,7 @@ async def remove(changer: Changer, log: Log, *, force: bool = False) -> None:
 
 
 async def recover(changer: Changer, log: Log) -> None:
-    """Finish or undo the change that was interrupted by the daemon's end or a failure, if there is one."""
+    """Finish or undo a change that a failure or a stop of the daemon interrupted, if there is one."""
     async with changer.changing:
         found = changer.journal.load()
         if found is None:
@@ -250,10 +250,10 @@ class _Setup:
         await transact(self.changer.store, operations)
 
     async def write_device(self) -> None:
-        """Write the device, and wait for quorum first.
+        """Wait for quorum, then write the device to corosync.conf.
 
-        The import of the certificates restarted an existing device. If its vote is needed, quorum returns
-        with it.
+        Importing the certificates has restarted corosync-qdevice if it was already running. A cluster that
+        needs the QDevice's vote has no quorum until that daemon is back.
         """
 
         async def write() -> None:
@@ -332,7 +332,7 @@ SETUP = Plan(
 class _Removal:
     """The actions of the steps in ``REMOVE``.
 
-    When corosync.conf no longer has the device, the removal can't fail: a node that does not answer applies
+    Once corosync.conf no longer has the device, the removal can't fail: a node that does not answer applies
     the store's state when it is back.
     """
 
@@ -384,7 +384,7 @@ REMOVE = Plan(
 
 
 class _NoHost:
-    """The host after a restart of the daemon, which has lost the connection."""
+    """Stands in for QNetd's host after a restart of pvedaemon, when the connection is gone. Always fails."""
 
     async def prepare(self) -> None:
         raise KvorumError("the setup was interrupted before QNetd was ready")
@@ -394,7 +394,7 @@ class _NoHost:
 
 
 def _with_former(present: Configuration, former: Configuration | None) -> Configuration:
-    """Returns the present configuration with the device from before, or without one."""
+    """Returns ``present`` with the quorum device of ``former``, or without a device if that had none."""
     quorum = former.document.section("quorum") if former else None
     section = quorum.section("device") if quorum else None
     if section is None:

@@ -13,7 +13,7 @@ FOLLOWED_S = 15.0
 
 
 class CorosyncVote:
-    """This node's Corosync. It is asked in a thread, because a frozen one would block the event loop."""
+    """Queries this node's Corosync in a thread, because a frozen Corosync would block the event loop."""
 
     def __init__(self, wait_until_followed: Callable[[int], Awaitable[list[str]]]) -> None:
         self._wait_until_followed = wait_until_followed

@@ -11,20 +11,20 @@ from kvorum.corosync import Configuration, DocumentError, Section
 
 Algorithm = Literal["ffsplit", "lms"]
 HeuristicsMode = Literal["on", "sync"]
-"""When the command runs: after every membership change and regularly, or only after a change."""
+"""When the heuristics run: regularly and at membership changes (``on``), or only at changes (``sync``)."""
 
 QNETD_PORT = 5403
 TIMEOUT_MS = 2500
 """Milliseconds for which a node's Corosync keeps the QDevice's vote without a renewal.
 
-QNetd gives up a silent node after 1.2 times this value: a node sends a heartbeat after every 0.8 times the
-value, and QNetd waits for one and a half of these intervals.
+QNetd declares a silent node dead after 1.2 times this value: the heartbeat interval is 0.8 times the value,
+and QNetd waits for 1.5 intervals.
 """
 SYNC_TIMEOUT_MS = 5000
 """Milliseconds for which Corosync delays a membership change until the QDevice has voted again.
 
-This has to be longer than QNetd needs to give up a dead node (3 s). Otherwise, the remaining nodes would
-lose quorum for a moment.
+This has to be longer than QNetd needs to detect a dead node (3 s). Otherwise, the remaining nodes would lose
+quorum for a moment.
 """
 
 
@@ -44,8 +44,8 @@ def suitable(configuration: Configuration, algorithm: Algorithm | None = None) -
     """Returns the algorithm and the QDevice's votes.
 
     The default is ffsplit for an even number of nodes, and lms for an odd one. With ffsplit, the QDevice has
-    one vote. With lms it has one vote less than all nodes together, so that the last remaining node is
-    quorate (corosync-qdevice(8)).
+    one vote. With lms, it has the nodes' total votes minus one, so that the last remaining node is quorate
+    (corosync-qdevice(8)).
     """
     chosen: Algorithm = algorithm or ("lms" if len(configuration.nodes) % 2 else "ffsplit")
     votes = sum(node.votes for node in configuration.nodes)
@@ -104,7 +104,10 @@ def algorithm_of(configuration: Configuration) -> str:
 def check_setup(
     configuration: Configuration, address: str, online: Sequence[str], *, force: bool
 ) -> list[str]:
-    """Raise ``Conflict`` with all reasons against a setup. Returns those that ``force`` overrides."""
+    """Raise ``Conflict`` with all reasons against a setup.
+
+    ``force`` overrides an existing QDevice and offline nodes. These reasons are then returned as warnings.
+    """
     refusals, doubts = [], []
     for node in configuration.nodes:
         if address in node.addresses.values() or address == node.name:

@@ -1,4 +1,4 @@
-"""Brings this node to the store's state of the QDevice after every change, and retries after errors.
+"""Applies the store's QDevice settings on this node after every change, and retries after errors.
 
 So a node that was off during a setup, or joins later, gets its certificate and starts its daemon by itself.
 Nothing has to be undone on a node, because it removes what the store no longer has. A QDevice that an admin
@@ -21,7 +21,7 @@ from kvorum.store import Store
 
 TRY_EVERY_S = 10.0
 LOOK_EVERY_S = 30.0
-"""Seconds between comparisons with the store without a change there, since files may be lost on the node."""
+"""Seconds between checks while the store does not change. They restore files that the node has lost."""
 FOLLOW_S = 15.0
 _CONFIGURATION = "corosync.conf"
 _logger = logging.getLogger(__name__)
@@ -94,9 +94,9 @@ class DeviceFollower:
         return Followed(certificate=bundle is not None, active=configured is not None)
 
     async def _start(self, configured: Configuration, fresh: bool) -> None:
-        """Start the daemon after Corosync runs the device, whose settings it reads from Corosync.
+        """Start corosync-qdevice once Corosync has loaded the device, because it reads its settings there.
 
-        A different device needs a restart.
+        A running daemon is restarted if the settings have changed or the certificate is new (``fresh``).
         """
         await self._await_corosync(configured.config_version)
         device = await asyncio.to_thread(self._device.running_device)

@@ -1,8 +1,8 @@
 """Finds the guest of this cluster that has an address, because a QDevice must not run on the cluster itself.
 
-Such a QDevice fails together with the node that runs it. Without an agent in the guest, two things are known:
-the addresses in its configuration (cloud-init), and the hardware address that this node's kernel has for the
-address, if the node and the guest share a bridge. A guest behind a router is not found.
+Such a QDevice fails together with the node that runs it. Without an agent in the guest, there are two clues:
+the IP addresses in the guest's configuration (cloud-init), and the MAC address in this node's neighbour
+table, if the node and the guest share a bridge. A guest behind a router is not found.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class Guest:
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """A machine's IP addresses, and their hardware addresses in lower case."""
+    """A machine's IP addresses (``numbers``), and its MAC addresses in lower case (``hardware``)."""
 
     numbers: frozenset[str]
     hardware: frozenset[str] = frozenset()
@@ -73,7 +73,7 @@ def node_of_guest_at(address: str, etc_pve: Path, wait_s: float) -> str:
 
 
 def look(address: str, arp: Path = ARP) -> Known:
-    """Returns what this node knows about an address. Blocks while a name is resolved."""
+    """Returns the IP and MAC addresses of an address or host name. Blocks while a name is resolved."""
     numbers = _numbers(address) if address else frozenset()
     return Known(numbers, _neighbours(numbers, arp))
 

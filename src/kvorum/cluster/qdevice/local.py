@@ -33,7 +33,7 @@ class LocalDevice:
 
     @property
     def database(self) -> Path:
-        """The certificate database. The tool supports no other path."""
+        """The certificate database. corosync-qdevice-net-certutil supports no other path."""
         return self._folder / "nssdb"
 
     def installed(self) -> bool:

@@ -87,7 +87,7 @@ class QnetdHost:
         )
 
     async def start(self) -> None:
-        """Complete QNetd's certificate database, and start its daemon now and at every boot.
+        """Create or repair QNetd's certificate database, and start its daemon now and at every boot.
 
         Without systemd, as in a container, QNetd has to run already. Raises ``KvorumError``.
         """
@@ -124,7 +124,7 @@ class QnetdHost:
             )
 
     async def _runs(self) -> bool:
-        """Returns whether the daemon answers its own tool, however it was started."""
+        """Returns whether the daemon answers corosync-qnetd-tool. This works with or without systemd."""
         return await self._shell.succeeds(["corosync-qnetd-tool", "-s"])
 
     async def served(self, cluster: str) -> int:

@@ -2,7 +2,7 @@
 
 ShellError          500, the connection or a command failed
 ├── HostUnreachable  595, no SSH server answers
-├── HostKeyChanged   500, the host has another key than expected
+├── HostKeyChanged   500, the host's key is not the expected one
 └── LoginRefused     401, root's password or key is refused
 """
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 PORT = 22
 CONNECT_S = 10.0
 COMMAND_S = 60.0
-# ``host_key`` and ``SecureShell`` use the same order, so that both get the same one of a host's keys.
+# ``host_key`` and ``SecureShell`` use the same order, so that both pick the same key of a host.
 _KEY_KINDS = ("ssh-ed25519", "ecdsa-sha2-nistp256", "rsa-sha2-512", "rsa-sha2-256")
 
 
@@ -37,7 +37,7 @@ class HostUnreachable(ShellError):
 
 
 class HostKeyChanged(ShellError):
-    """The host has another key than expected."""
+    """The host's key is not the expected one."""
 
 
 class LoginRefused(ShellError):
@@ -197,5 +197,5 @@ def _bytes(value: object) -> bytes:
 
 
 def _quiet() -> None:
-    """Hide asyncssh's log lines for every command. The errors here say what matters."""
+    """Hide asyncssh's log lines for every command. This module's errors are informative enough."""
     logging.getLogger("asyncssh").setLevel(logging.WARNING)

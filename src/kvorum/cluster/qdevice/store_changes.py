@@ -41,7 +41,7 @@ async def until_written(
 
 
 async def edit_configuration(store: Store, edit: Callable[[Configuration], Configuration]) -> int:
-    """Change corosync.conf, if it is still as it was read. Returns its version after that."""
+    """Apply ``edit`` to corosync.conf, and retry after a concurrent change. Returns the config_version."""
     for _ in range(_ATTEMPTS):
         version, old = configuration(store)
         new = edit(old)
@@ -64,7 +64,10 @@ async def edit_configuration(store: Store, edit: Callable[[Configuration], Confi
 
 
 def configuration(store: Store) -> tuple[int, Configuration]:
-    """Returns the version of corosync.conf in the store, and its content. Raises ``Conflict`` without one."""
+    """Returns the store's file version of corosync.conf (not its config_version), and its content.
+
+    Raises ``Conflict`` if the file does not exist.
+    """
     file = store.read(CONFIGURATION)
     if file is None:
         raise Conflict("this node is no longer in a cluster")
@@ -72,7 +75,7 @@ def configuration(store: Store) -> tuple[int, Configuration]:
 
 
 async def transact(store: Store, operations: Sequence[Operation]) -> None:
-    """Write, and expect each file to be as it is now."""
+    """Apply the operations in one transaction, provided that none of their files changes in the meantime."""
     if not operations:
         return
     expect = []

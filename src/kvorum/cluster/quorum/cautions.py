@@ -1,4 +1,4 @@
-"""Finds clusters that are less safe than they look, and says what to do about it. Pure."""
+"""Warns about vote and link setups that are less safe than they look, and says how to fix them. Pure."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def _weights(shape: Shape) -> Iterator[Caution]:
 
 
 def _indispensable(shape: Shape, votes: int) -> bool:
-    """Returns whether all other voters together have no majority without a node that has these votes."""
+    """Returns whether the cluster loses its majority without a voter that has this many votes."""
     return 2 * (shape.total - votes) <= shape.total
 
 

@@ -1,7 +1,7 @@
 """Explains a cluster's quorum: needed votes, missing voters, what may still fail, and what to do. Pure.
 
-The web interface and ``pvecm status`` show these sentences. Corosync's quorum and the store's permission to
-write can differ (``kvorum.store.protocol.views``). In that case, the explanation has both.
+The web interface and ``pvecm status`` show these sentences. The store can be read-only although Corosync has
+quorum, and the other way round (``kvorum.store.protocol.views``). In that case, the explanation says so.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from kvorum.cluster.quorum.losses import Choice, Sets, losses, returns
 from kvorum.cluster.quorum.shape import DEVICE, Shape, Voter, holds
 
 _SHOWN = 8
-"""The number of alternatives in a sentence. The API returns all of them."""
+"""The maximum number of alternatives that a sentence lists. The API returns all of them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,7 +172,7 @@ def _disagreement(quorate: bool, store: StoreAccess | None) -> list[str]:
 
 
 def _alternatives(sets: Sets, word: str) -> str:
-    """Returns the alternatives as text. A choice of one among several nodes reads as alternatives itself."""
+    """Returns the alternatives as text. "Any 1 of a, b" is written as "a or b"."""
     parts = [_together(together, word) for together in sets[:_SHOWN]]
     more = f"; and {len(sets) - _SHOWN} more" if len(sets) > _SHOWN else ""
     return (f", {word} " if len(parts) == 2 else "; ").join(parts) + more

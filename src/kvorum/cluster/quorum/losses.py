@@ -1,7 +1,7 @@
 """Finds the smallest sets of voters whose failure ends quorum, or whose return restores it. Pure.
 
-Voters with the same effect are grouped, so that "any 16 of 32" is one result and not 600 million. Removing
-voters never adds votes, so a set that includes a smaller result is skipped.
+Voters with the same effect are grouped, so that "any 16 of 32" is one result and not 600 million. Supersets
+of a result are skipped, because removing more voters never adds votes.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import TypeAlias
 from kvorum.cluster.quorum.shape import DEVICE, Shape, Voter, holds
 
 LOOKS_MOST = 20_000
-"""The maximum of combinations that are tried. With many different votes, the results are incomplete."""
+"""The maximum number of combinations to try. If the nodes' votes vary widely, the results are incomplete."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,7 +25,7 @@ class Choice:
 
 
 Sets: TypeAlias = tuple[tuple[Choice, ...], ...]
-"""Alternatives. All choices of an alternative belong together."""
+"""Alternative sets of voters: the outer tuple means "or", and each inner tuple means "and"."""
 
 
 def losses(shape: Shape) -> Sets:
@@ -98,7 +98,7 @@ def _spelled(kinds: Sequence[tuple[str, ...]], found: Sequence[tuple[int, ...]])
 
 
 def _heaviest(kinds: Sequence[tuple[str, ...]], hit: Callable[[frozenset[str]], bool]) -> tuple[int, ...]:
-    """Returns one set: the voters with the most votes, until they are enough."""
+    """Returns one set greedily: takes the voters with the most votes until ``hit`` is true."""
     counts = [0] * len(kinds)
     taken: set[str] = set()
     for index, name in ((index, name) for index, kind in enumerate(kinds) for name in kind):

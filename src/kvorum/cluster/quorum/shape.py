@@ -27,7 +27,7 @@ class Device:
     algorithm: str = "ffsplit"
     host: str = ""
     guest_on: str = ""
-    """The node that runs the QDevice as a guest of this cluster, if that is so."""
+    """The node that runs the QDevice as a guest of this cluster. Empty if there is none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +42,7 @@ class Rules:
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """Everything that decides on quorum. The ``nodes`` are in the order of their ids."""
+    """The voters and options that determine a cluster's quorum. The ``nodes`` are sorted by id."""
 
     nodes: tuple[Voter, ...]
     device: Device | None = None
@@ -106,8 +106,8 @@ def holds(shape: Shape, nodes: Set[str], *, device: bool) -> bool:
 def goes_on(shape: Shape, sides: Sequence[Set[str]], reach_device: Collection[int]) -> tuple[bool, ...]:
     """Returns which of several partitions have quorum.
 
-    ``reach_device`` has the indexes of the partitions that reach the QDevice. It gives its vote to the
-    largest of them. If two are equally large, it chooses the one with the lowest node id.
+    ``reach_device`` has the indexes of the partitions that reach the QDevice. The QDevice gives its vote to
+    the largest of them, and in a tie to the one with the lowest node id.
     """
     order = {node.name: number for number, node in enumerate(shape.nodes)}
     asking = [index for index in reach_device if sides[index] and _grants(shape, sides[index])]

@@ -74,7 +74,7 @@ class LocalName:
             await self._host.restart_corosync()
 
     def forget_marker(self) -> None:
-        """Remove the marker, because the node has only one name again."""
+        """Remove the rename marker, which let the store start under either name (``store.rename_marker``)."""
         self._marker.unlink(missing_ok=True)
 
 

@@ -21,7 +21,7 @@ _HOST = re.compile(r"[^\s,]+")
 
 @dataclass(frozen=True, slots=True)
 class FormerName:
-    """A name that a node had."""
+    """The record of one renaming of a node."""
 
     old: str
     new: str
@@ -39,7 +39,7 @@ def read_former(text: str) -> tuple[FormerName, ...]:
 
 
 def with_former(text: str, former: FormerName) -> str:
-    """Returns the list's text with one more name. A name that is used again is no former name any more."""
+    """Returns the list's text with one more name. A former name that is in use again is dropped."""
     rows = [row for row in read_former(text) if row.old not in (former.old, former.new)]
     return json.dumps([asdict(row) for row in [*rows, former][-KEPT:]], indent=1) + "\n"
 
@@ -102,7 +102,7 @@ def _values(*keys: str) -> Callable[[str, str, str], str]:
 
 
 def _users(text: str, old: str, new: str) -> str:
-    """Rename the node in rights on ``/nodes/NODE`` and below it."""
+    """Rename the node in the ACL entries for ``/nodes/NODE`` and below it."""
 
     def line(one: str) -> str:
         parts = one.split(":")

@@ -21,7 +21,7 @@ class Facts:
     running: Sequence[str] = ()
     """The tasks that are running on the node, by type and id."""
     migrating: Sequence[str] = ()
-    """The guests of all nodes that are being migrated, by their configurations."""
+    """The vmids of all guests in the cluster whose configurations are locked for a migration."""
 
 
 def rename_refusals(

@@ -1,4 +1,4 @@
-"""Restarts pvedaemon from within after a renaming, because it has read the former name at its start."""
+"""Makes pvedaemon restart itself after a renaming, because it reads the node's name only at its start."""
 
 from __future__ import annotations
 

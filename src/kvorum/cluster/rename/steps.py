@@ -1,12 +1,12 @@
 """Renames this node, step by step, and continues a renaming that was interrupted.
 
-The only point of no return is the transaction in the store, which the node makes itself while it is a member.
-Whether it succeeded can be found out later: from the store if there is quorum, and from the other nodes if
-this node's Corosync has ended because its version is old. All later steps are repeated until they succeed.
-Guests keep running.
+The only point of no return is the transaction in the store, which the node commits itself while it is a
+member. Whether it succeeded can be found out later: from the store if there is quorum, and from the other
+nodes if this node's Corosync has ended because its version is old. All later steps are repeated until they
+succeed. Guests keep running.
 
-If the node loses power between two steps, its host name may not be in corosync.conf. A marker names both
-names of the node, so that its store starts with either (``kvorum.store.rename_marker``).
+If the node loses power between two steps, its host name may not be in corosync.conf. A marker file records
+both names of the node, so that its store starts with either (``kvorum.store.rename_marker``).
 """
 
 from __future__ import annotations
@@ -112,7 +112,7 @@ async def rename_node(what: Renaming, new: str, who: str, log: Log) -> None:
 
 
 async def recover_rename(what: Renaming, log: Log) -> bool:
-    """Finish or undo a renaming that was interrupted by the daemon's end. Returns whether it was finished."""
+    """Finish or undo a renaming that a stop of the daemon interrupted. Returns whether it was finished."""
     found = what.cluster.journal.load()
     if found is None or found[0] != RENAME.kind:
         return False
@@ -137,7 +137,8 @@ def addresses_here() -> Sequence[str]:
 async def _happened(what: Renaming, notes: dict[str, str]) -> bool:
     """Returns whether the cluster knows the node by its new name. Waits until that is certain.
 
-    Any node's corosync.conf can confirm it, but only a store in sync can deny it.
+    The new name in any node's corosync.conf proves that the renaming happened. Only an up-to-date store can
+    prove that it did not.
     """
     store = what.cluster.store
     while True:

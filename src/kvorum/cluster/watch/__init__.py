@@ -1,1 +1,1 @@
-"""Watches the links' state, latency and loss, and the nodes' clocks, whose faults often go unnoticed."""
+"""Watches the links (state, latency, loss) and the nodes' clocks, because their faults often go unnoticed."""

@@ -1,7 +1,7 @@
 """Computes the differences between the nodes' clocks from one node's requests to the others. Pure.
 
-The other node read its clock in the middle of the request, with an error of half the round trip (as in NTP,
-RFC 5905 section 8). So the fastest of several answers is the most exact.
+The other node is assumed to read its clock halfway through the request, so the error is at most half the
+round trip (as in NTP, RFC 5905 section 8). So the fastest of several answers is the most exact.
 """
 
 from __future__ import annotations
@@ -10,7 +10,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 APART_S, TOGETHER_S = 1.0, 0.5
-"""A warning starts at the first difference and ends below the second. NTP is exact to milliseconds."""
+"""The clock difference in seconds at which a warning starts, and the one below which it ends.
+
+NTP keeps clocks within milliseconds.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +47,7 @@ def offset(answers: Sequence[Answer]) -> Offset | None:
 
 
 def wrong(here: str, offsets: Mapping[str, Offset], had: frozenset[str]) -> frozenset[str]:
-    """Returns the nodes whose clocks differ from the median. Of only two nodes, it is the other one.
+    """Returns the nodes whose clocks differ from the median. With only two nodes, the other one is blamed.
 
     ``had`` has the nodes that differed before.
     """

@@ -33,7 +33,7 @@ def counted(keys: Sequence[Key]) -> dict[Key, Counted]:
 
 
 def link_lines(names: Sequence[tuple[int, str]], links: Sequence[int]) -> list[str]:
-    """Returns the table below ``pvecm status`` with each link to each other node (its id and name).
+    """Returns the table of links for ``pvecm status``. ``names`` has the other nodes' ids and names.
 
     Empty if Corosync has no statistics of links. Raises ``CorosyncError`` if it is not running.
     """

@@ -13,9 +13,12 @@ from typing import TypeAlias
 WINDOW_S = 60.0
 """Seconds over which loss is counted."""
 LOSS_PERCENT, LOSS_OVER_PERCENT = 5.0, 2.0
-"""A warning starts at the first limit and ends below the second. In between, the state stays as it was."""
+"""The packet loss at which a warning starts, and the loss below which it ends (hysteresis)."""
 SLOW_US, SLOW_OVER_US = 10_000, 6_000
-"""The same for latency. Corosync's token (1 s) passes through all nodes, and so does each change."""
+"""The latency in microseconds at which a warning starts, and the latency below which it ends.
+
+Latency matters because Corosync's token (timeout: 1 s) and every change pass through all nodes.
+"""
 _LEAST_PINGS = 30
 """With fewer pings, loss is not computed, because a single lost one would count too much."""
 
@@ -29,7 +32,7 @@ class Counted:
 
     connected: bool
     latency_us: int
-    """Average round trip time, over at most ten minutes. 0 before the first."""
+    """Average round trip time, over at most ten minutes. 0 before the first measurement."""
     pings: int
     pongs: int
     downs: int
@@ -93,7 +96,7 @@ def _loss(samples: tuple[Sample, ...], key: Key) -> float | None:
         if before is None or before.pings > now.pings or before.pongs > now.pongs:
             continue  # Corosync or the link has restarted since then
         if now.downs - before.downs == 1:
-            continue  # The peer restarted between two samples. A link that loses much goes down repeatedly.
+            continue  # The peer restarted between two samples. A lossy link would go down more than once.
         sent, answered = now.pings - before.pings, now.pongs - before.pongs
         if sent < _LEAST_PINGS:
             return None
@@ -105,9 +108,9 @@ def _loss(samples: tuple[Sample, ...], key: Key) -> float | None:
 def troubles(
     states: Collection[LinkState], members: Collection[int], had: Collection[Trouble]
 ) -> frozenset[Trouble]:
-    """Returns the faults of links to members. A node that is away is reported by the quorum instead.
+    """Returns the faults of links to members. The quorum explanation reports missing nodes.
 
-    ``had`` has the earlier faults, which don't end just below their limit.
+    ``had`` has the earlier faults, which only end below a lower limit (hysteresis).
     """
     found = set()
     for state in states:

@@ -1,9 +1,9 @@
 """Watches this node's links and its peers' clocks, publishes their state, and logs each change once.
 
 Links are read from Corosync's statistics every 10 s, because it has no event for them. Clocks are requested
-every minute over TLS. Published values could not be used for that, because their delay is unknown, while the
-error of an answer is at most half its round trip. The request has no ticket, because a node whose clock is
-minutes off would refuse it, and this is the node to be found.
+every minute over TLS. Publishing the time in the store would not work, because the delay of a published value
+is unknown, while the error of an answer is at most half its round trip. The request carries no ticket: a node
+whose clock is minutes off would refuse the ticket, and that is exactly the node to detect.
 """
 
 from __future__ import annotations
