@@ -1,7 +1,7 @@
 """Corosync: bindings to its libraries (cpg, quorum, votequorum, cmap, cfg), and the document corosync.conf.
 
-The names of the document are loaded at their first use, since commands that only query corosync don't need
-them.
+The classes and functions for corosync.conf are imported at their first use, since commands that only query
+corosync don't need them.
 """
 
 from typing import TYPE_CHECKING

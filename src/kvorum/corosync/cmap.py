@@ -58,7 +58,7 @@ _FORMATS = {
 }
 
 KeyChange = Callable[[str, Value | None, Value | None], None]
-"""(key, new value, old value). A missing value is ``None``."""
+"""Called with (key, new value, old value) when a tracked key changes. A missing value is ``None``."""
 
 
 class Cmap(Handle):

@@ -1,4 +1,4 @@
-"""The content of corosync.conf with types: the cluster's name, nodes, links and votes, and edits of them.
+"""A typed view of corosync.conf (the cluster's name, nodes, links and votes), with methods to edit it.
 
 A ``Configuration`` is immutable. It keeps its document, so that rendering preserves unknown content.
 """
@@ -185,7 +185,10 @@ class Configuration:
         return self._edit(self.document.with_section(new, instead_of=totem))
 
     def _interface(self, link: int) -> tuple[Section, Section | None]:
-        """Returns the totem section for a link's ``interface``, and that ``interface`` if it exists."""
+        """Returns the totem section that holds a link's ``interface``, and that ``interface``.
+
+        If the link has no ``interface``, returns the last totem section and ``None``.
+        """
         for totem in self.document.sections("totem"):
             for section in totem.sections("interface"):
                 if (section.get("linknumber") or "0") == str(link):
@@ -212,7 +215,7 @@ def new_cluster(
 ) -> Configuration:
     """Returns the configuration of a cluster with one node, as version 1.
 
-    ``priorities`` are knet's, by link.
+    ``priorities`` maps link numbers to their ``knet_link_priority``.
     """
     interfaces = []
     for link in sorted(node.addresses):

@@ -61,11 +61,11 @@ class RingId:
 
 
 Deliver = Callable[[int, int, bytes], None]
-"""(node id, process id, message), in the same order at every member."""
+"""Called with (node id, process id, message) for each message, in the same order at every member."""
 GroupChange = Callable[[tuple[Address, ...], tuple[Departure, ...], tuple[Departure, ...]], None]
-"""(members, left, joined), in order with the messages."""
+"""Called with (members, left, joined) when the group changes, in order with the messages."""
 TotemChange = Callable[[RingId, tuple[int, ...]], None]
-"""(ring id, node ids), after the change of the group, and once after joining."""
+"""Called with (ring id, node ids) for a new totem ring, after ``GroupChange``, and once after joining."""
 
 
 class Cpg(Handle):

@@ -19,9 +19,9 @@ _KEY = re.compile(r"[a-zA-Z0-9_./-]+")
 _LINE_BYTES = 510
 """The maximum length of a line, including comments. Corosync refuses a longer one ("Line too long")."""
 _LOOSE_KEY = 3
-"""The minimum length of a key outside any section, for Corosync."""
+"""The minimum length that Corosync accepts for a key outside any section."""
 _BLANKS = " \t\r\n\f\v"
-"""The blanks that Corosync knows. Lines with others, such as U+00A0, are refused."""
+"""The characters that Corosync treats as whitespace. Others, such as U+00A0, can make a line invalid."""
 
 
 class DocumentError(KvorumError):
@@ -131,8 +131,8 @@ Item: TypeAlias = Note | Entry | Section
 def parse(text: str) -> Section:
     """Parse corosync.conf into its root, which is a section without a name.
 
-    Raises ``DocumentError`` with the line's number for a section that is not closed or not open, an invalid
-    line, and one that is too long for Corosync.
+    Raises ``DocumentError`` with the line's number for an unmatched brace, an invalid line, or a line that is
+    too long for Corosync.
     """
     stack: list[tuple[str, str, int, list[Item]]] = [("", "", 0, [])]
     for number, raw in enumerate(lines(text.removeprefix(BYTE_ORDER_MARK)), 1):

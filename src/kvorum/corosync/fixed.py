@@ -1,8 +1,8 @@
 """Finds the changes of corosync.conf that a running Corosync ignores. Pure.
 
-Corosync reports success for a reload and raises ``config_version`` even if it ignores a change, with the log
-message "Modified entry 'totem.transport' in corosync.conf cannot be changed at run-time", or silently. The
-change then takes effect when a node restarts, which may cut the node off.
+Corosync reports a successful reload and increases ``config_version`` even if it ignores a change. At most, it
+logs "Modified entry 'totem.transport' in corosync.conf cannot be changed at run-time". The change then takes
+effect when a node restarts, which may cut the node off.
 
 The table is the result of trying each key of corosync.conf(5) and votequorum(5).
 ``tests/lab/test_corosync_keys.py`` compares it with the installed Corosync.
@@ -40,19 +40,19 @@ AT_START: Mapping[str, str] = {
 }
 """The settings that Corosync only reads when it starts, with their defaults."""
 LINK_AT_START: Mapping[str, str] = {"knet_transport": "udp", "mcastport": ""}
-"""The same for a link (totem's section ``interface``)."""
+"""The settings of a link (totem's section ``interface``) that Corosync only reads when it starts."""
 LINK_AT_START_UDP: Mapping[str, str] = {
     "bindnetaddr": "",
     "broadcast": "no",
     "mcastaddr": "",
     "ttl": "1",
 }
-"""The same with the transports ``udp`` and ``udpu``. They have no meaning with ``knet``."""
+"""More link settings that are only read at the start. They apply to ``udp`` and ``udpu``, not to ``knet``."""
 FIRST_PORT = 5405
 
 
 def ignored(old: Configuration, new: Configuration) -> list[str]:
-    """Returns the changed settings that a running Corosync ignores: "totem.netmtu ('' to '1400')"."""
+    """Returns the changes that a running Corosync ignores, such as "totem.netmtu ('' to '1400')"."""
     found = []
     for key, default in AT_START.items():
         name, _, setting = key.partition(".")
@@ -72,7 +72,7 @@ def ignored(old: Configuration, new: Configuration) -> list[str]:
 
 
 def moved(old: Configuration, new: Configuration) -> Iterator[tuple[ConfiguredNode, int, str]]:
-    """Yields changed addresses, which Corosync refuses: the old node, the link, and the new address.
+    """Yields (old node, link, new address) for each changed address. Corosync refuses such a change.
 
     Host names are left to Corosync, since a new name may have the same address.
     """

@@ -4,7 +4,8 @@ Use a handle in one thread only. Its callbacks are never called within the C lib
 the library's dispatch has returned. So a callback may send, close the handle or raise.
 
 The end of Corosync is reported once: the call that notices it raises ``CorosyncGone``, and an attached handle
-calls ``on_gone`` from the event loop exactly once, however it was noticed. ``close`` is not reported.
+calls ``on_gone`` from the event loop exactly once, whichever call noticed the end. Calling ``close`` does not
+trigger ``on_gone``.
 """
 
 from __future__ import annotations
@@ -58,7 +59,7 @@ class Handle:
 
     @property
     def fileno(self) -> int:
-        """The descriptor that becomes readable when ``dispatch`` has work, or -1 after the end."""
+        """The descriptor that becomes readable when ``dispatch`` has work, or -1 once it is closed."""
         return self._fileno
 
     @property

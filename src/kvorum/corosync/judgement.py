@@ -6,9 +6,9 @@ Besides a valid text, three conditions must hold:
 2. The present nodes keep their majority.
 3. Every majority of the old votes shares a voter with every majority of the new ones.
 
-The third one matters for a node that is cut off during the change. It still counts the old votes while the
-others count the new ones, and two partitions without a common member could both continue. Changing one node
-by one vote always meets this condition, so larger changes are made in such steps.
+The third condition matters for a node that is cut off during the change. It still counts the old votes while
+the others count the new ones, and two partitions without a common member could both continue. Changing one
+node by one vote always meets this condition, so larger changes are made in such steps.
 """
 
 from __future__ import annotations
@@ -156,7 +156,7 @@ def _present(old: Configuration, new: Configuration, present: Set[int], behind: 
 
 
 def _two_majorities(old: Configuration, new: Configuration) -> tuple[str, str] | None:
-    """Returns two sides without a common voter that have a majority by the old and the new votes.
+    """Returns two disjoint sets of voters, one with an old and one with a new majority, or ``None``.
 
     A QDevice that is added or removed is not counted, since its vote only counts after some time
     (store/protocol/views).

@@ -15,7 +15,7 @@ LIMIT_S = 3.0
 _SAID = re.compile(r"pars(?:er|e) error(?: in config)?: (.+)")
 _PLACE = re.compile(r"^/\S+?:(\d+): ")
 _HERE = ("local host", "local node")
-"""Words in errors about the machine on which the check runs. ``judge`` checks nodes and addresses."""
+"""Errors with these words concern the checking machine and are ignored. ``judge`` checks the nodes."""
 
 
 async def own_check(text: str, program: str = PROGRAM) -> str:

@@ -12,9 +12,9 @@ from kvorum.corosync.native.library import TRACK_CHANGES, TRACK_CURRENT, ffi
 _MODEL_V1 = 1
 
 QuorumChange = Callable[[bool, RingId, tuple[int, ...]], None]
-"""(quorate, ring id, members' node ids), when any of them changes."""
+"""Called with (quorate, ring id, members' node ids) when any of them changes."""
 NodesChange = Callable[[RingId, tuple[int, ...], tuple[int, ...], tuple[int, ...]], None]
-"""(ring id, members, joined, left), before the change of quorum that follows."""
+"""Called with (ring id, members, joined, left) when the membership changes, before ``QuorumChange``."""
 
 
 class Quorum(Handle):

@@ -1,4 +1,4 @@
-"""The configuration that a Corosync is running, by its own map, and the matching text of corosync.conf. Pure.
+"""Describes the configuration that Corosync runs (from its cmap), and finds the matching text. Pure.
 
 The file on disk may have been edited since Corosync read it. So the version, and the nodes with their
 addresses and votes, come from Corosync itself.
@@ -47,14 +47,15 @@ class Running:
         return cls(version, tuple(sorted(nodes, key=lambda node: node.nodeid)))
 
     def mark(self) -> str:
-        """Returns a short text that is equal for two Corosyncs with the same configuration."""
+        """Returns the version and a digest of the nodes, to compare what different nodes run."""
         rows = [(n.name, n.nodeid, n.votes, sorted(n.addresses.items())) for n in self.nodes]
         return f"{self.version} {hashlib.sha256(repr(rows).encode()).hexdigest()[:16]}"
 
     def text_among(self, known: Iterable[Configuration | None]) -> Configuration | None:
-        """Returns the first known configuration that matches, or else the first one, corrected to match.
+        """Returns the first configuration in ``known`` that has the running version and nodes.
 
-        Returns ``None`` if none is known.
+        If none matches, returns the first one with its version and nodes replaced by the running ones.
+        Returns ``None`` if ``known`` has no configuration.
         """
         candidates = [one for one in known if one is not None]
         for one in candidates:

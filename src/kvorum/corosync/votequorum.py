@@ -1,4 +1,4 @@
-"""Votes: those of each node, the number that is needed, and those of the QDevice (votequorum(5))."""
+"""The votequorum service: the votes of the nodes and the QDevice, and the votes needed (votequorum(5))."""
 
 from __future__ import annotations
 
@@ -63,11 +63,11 @@ class VoteInfo:
 
 
 QuorumVotesChange = Callable[[bool, dict[int, NodeState]], None]
-"""(quorate, state by node id). A QDevice has the node id 0."""
+"""Called with (quorate, state by node id) when the quorum changes. A QDevice has the node id 0."""
 NodelistChange = Callable[[RingId, tuple[int, ...]], None]
-"""(ring id, members' node ids)."""
+"""Called with (ring id, members' node ids) when the membership changes."""
 ExpectedChange = Callable[[int], None]
-"""(expected total of votes)."""
+"""Called with the new number of expected votes."""
 
 
 class Votequorum(Handle):
