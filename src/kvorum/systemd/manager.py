@@ -101,11 +101,11 @@ class Systemd:
         await self._job("ReloadUnit", unit, timeout)
 
     async def enqueue_restart(self, unit: str) -> None:
-        """Restart a unit without waiting. A process can restart its own unit like this."""
+        """Queue a unit's restart without waiting for it, so that a process can restart its own unit."""
         await self._manager("RestartUnit", "ss", [unit, "replace"])
 
     async def power(self, target: str) -> None:
-        """Begin an orderly ``reboot.target`` or ``poweroff.target``, as systemctl does."""
+        """Reboot or power off cleanly, as systemctl does: start ``reboot.target`` or ``poweroff.target``."""
         await self._manager("StartUnit", "ss", [target, "replace-irreversibly"])
 
     async def units(self, names: Sequence[str]) -> list[Unit]:
