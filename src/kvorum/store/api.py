@@ -33,13 +33,14 @@ class File(msgspec.Struct, frozen=True):
     path: str
     data: bytes
     version: int
-    """The store's version after the last change of this file. Every change of any file increases it."""
+    """The store's version after the last change of this file. Every change in the store increases the store's
+    version."""
     mtime: float
     """Unix seconds."""
 
     @property
     def text(self) -> str:
-        """The content as text. ``Write.of`` turns it into the same bytes again, whatever they are.
+        """The content as text. ``Write.of`` converts it back to the same bytes, even if they are not UTF-8.
 
         It may contain surrogates and begin with a byte-order mark (``core.plain_text``). The exception is
         corosync.conf, which daemons compare with Corosync's own copy. There, bytes that are not valid UTF-8
@@ -99,8 +100,8 @@ Operation: TypeAlias = Write | Delete | Rename | MakeDirectory | Touch
 class Expect(msgspec.Struct, frozen=True, omit_defaults=True):
     """A precondition: the path has this version, or does not exist (``None``).
 
-    With ``of``, the precondition covers the content, too. The version alone is not enough: after a partition,
-    another content may have the version of one that was read but never acknowledged.
+    A precondition made by ``of`` also checks the content. The version alone is not enough: a change that was
+    read but never acknowledged can be lost in a partition, and another change can then get its version.
     """
 
     path: str
@@ -117,7 +118,7 @@ class Expect(msgspec.Struct, frozen=True, omit_defaults=True):
     def as_read(cls, path: str, file: File | None) -> Expect:
         """Returns the precondition that ``path`` is as it was when read.
 
-        ``file`` is ``None`` if it was missing.
+        ``file`` is the result of that read: ``None`` if the file did not exist.
         """
         return cls(path, None) if file is None else cls.of(file)
 
@@ -143,7 +144,7 @@ class Member(msgspec.Struct, frozen=True):
 
 
 class Membership(msgspec.Struct, frozen=True):
-    """The nodes of the cluster, which of them are online, and whether these may change anything."""
+    """The cluster's nodes, which of them are online, and whether they have quorum."""
 
     cluster: str | None
     """The cluster's name; ``None`` on a standalone node."""
@@ -154,11 +155,12 @@ class Membership(msgspec.Struct, frozen=True):
     """The reason why nothing can be changed, as a sentence; empty when quorate."""
     config_version: int = 0
     adoptable: bool = False
-    """Whether ``Store.adopt`` would help: there is a majority, but a missing node may have later changes."""
+    """Whether ``Store.adopt`` would make the store writable: this partition has a majority, but a missing
+    node may have newer changes."""
     settled: bool = False
     """Whether the online members have agreed on their state.
 
-    If they need the quorum device's vote, no other node can rely on it any more.
+    If they depend on the QDevice's vote, this also means that no other partition can still count that vote.
     """
 
     @property
@@ -240,7 +242,7 @@ class Store(ABC):
     async def publish(self, key: str, value: bytes, ttl: float = 30.0) -> None:
         """Send a value to all nodes under this node's name.
 
-        It is kept in memory only, for ``ttl`` seconds.
+        The value is kept in memory only, for ``ttl`` seconds.
         """
 
     @abstractmethod
@@ -256,14 +258,14 @@ class Store(ABC):
 
     @abstractmethod
     async def revision(self, path: str, number: int) -> Revision:
-        """Returns one change of ``path`` with the content before it.
+        """Returns revision ``number`` of ``path``, including the file's content before that change.
 
-        Raises ``KvorumError`` if it is not known.
+        Raises ``KvorumError`` if this node has no such revision.
         """
 
     @abstractmethod
     async def adopt(self) -> None:
-        """Continue with this partition's history, because an administrator declares the missing members lost.
+        """Declare the missing members lost and continue with this partition's history (``pvecm adopt``).
 
         The membership shows when this has taken effect. Raises ``NoQuorum`` if pve-cluster is not running.
         """
@@ -287,7 +289,7 @@ class Store(ABC):
 
     @abstractmethod
     def holder(self, name: str) -> str | None:
-        """Returns the last known owner of a lease. It may have expired since."""
+        """Returns the last known owner of a lease. The lease may have expired since."""
 
     async def write(self, path: str, data: bytes | str, *, who: str = "", digest: str | None = None) -> int:
         """Replace one file. With ``digest``, only if its content still has that SHA-1.
@@ -300,9 +302,9 @@ class Store(ABC):
 
 
 def expect_digest(file: File | None, path: str, digest: str) -> Expect:
-    """Returns the precondition for a caller's digest.
+    """Returns the precondition that the file still has the ``digest`` that an API caller sent.
 
-    Raises ``Conflict`` if the file already has another one.
+    Raises ``Conflict`` if the file is missing or already has a different digest.
     """
     if file is None or file.digest != digest:
         raise Conflict("detected modified configuration - file changed by other user? Try again.")

@@ -29,7 +29,7 @@ MOST = 50
 REPEAT_S = 20.0
 TTL_S = 60.0
 SETTLE_S = 0.1
-"""Entries within this time are published together."""
+"""Seconds for which new entries are gathered before they are published."""
 _VALUE_BYTES = 30_000
 _MESSAGE_CHARACTERS = 1_000
 
@@ -43,10 +43,10 @@ class Severity(IntEnum):
 
 
 class Entry(msgspec.Struct, frozen=True):
-    """One line of the log. The field names are part of the known format."""
+    """One line of the log. The field names are those that existing clients expect."""
 
     uid: int
-    """Numbers the entries of a node."""
+    """The entry's serial number on its node."""
     time: int
     """Unix seconds, by the clock of the node."""
     pri: int
@@ -93,7 +93,7 @@ class ClusterLog:
             log.warning("can't save the cluster log of this node: %s", error)
 
     def _left(self) -> list[Entry]:
-        """Returns this node's entries from the saved file, which may contain those of other nodes."""
+        """Returns this node's entries from the saved file, and ignores those of other nodes."""
         try:
             data = self._kept.read_bytes() if self._kept is not None else b""
             found = msgspec.json.decode(data, type=dict[str, list[Entry]]) if data else {}

@@ -1,4 +1,4 @@
-"""Changes that depend on the current content of the store."""
+"""Read-modify-write on the store, retried after a conflict."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from kvorum.core.errors import Conflict
 from kvorum.store.api import Expect, Operation, Store
 
 ATTEMPTS = 8
-"""The number of attempts. Each fails if another user changes the files in between;
-the last raises ``Conflict``."""
+"""The maximum number of attempts. An attempt fails if someone else changes the files between the read and the
+write. If the last attempt fails, ``Conflict`` is raised."""
 
 T = TypeVar("T")
 
@@ -22,10 +22,10 @@ async def revise(
     who: str,
     attempts: int = ATTEMPTS,
 ) -> T:
-    """Apply the operations that ``plan`` derives from the current files, and return its result.
+    """Apply the operations that ``plan`` derives from the current files, and return the result of ``plan``.
 
-    ``plan`` is called again if a file that it expects has changed in the meantime. If it returns no
-    operations, nothing is written. Raises what ``plan`` raises, and like ``Store.transact``.
+    ``plan`` returns the operations, their preconditions and a result. It is called again after a conflict. If
+    it returns no operations, nothing is written. Errors of ``plan`` and ``Store.transact`` propagate.
     """
     for left in reversed(range(attempts)):
         operations, expect, result = plan()

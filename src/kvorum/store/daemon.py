@@ -1,7 +1,8 @@
 """Runs the store as the daemon pve-cluster (``python -m kvorum.store.daemon``), or inside ``kvorum serve``.
 
 Without corosync.conf, the node is a group of its own and always quorate. With it, the node joins Corosync's
-group. The daemon reports READY to systemd when the socket answers and /etc/pve is mounted (if it is to be).
+group. The daemon reports READY to systemd when the socket answers and /etc/pve is mounted (unless
+``--no-fuse`` is given).
 """
 
 from __future__ import annotations
@@ -87,9 +88,7 @@ async def running_store(
             with without_trio():
                 from kvorum.store.fuse.mount import mounted
 
-            guarded = (
-                paths == Paths.system()
-            )  # an immutable folder is in the way of who clears up after a test
+            guarded = paths == Paths.system()  # an immutable folder would break the clean-up after a test
             await stack.enter_async_context(mounted(driver, membership, paths.etc_pve, guarded=guarded))
         yield driver
 
@@ -129,7 +128,7 @@ def _lock(database: Path) -> int:
     except OSError as error:
         if error.errno not in PASSING:
             raise KvorumError(f"can't open '{path}': {error.strerror}") from error
-        # The lock file exists since the first start. If it is missing, lock its folder instead.
+        # The first start creates the lock file. If it is missing, lock its folder instead.
         descriptor = os.open(path if path.exists() else path.parent, os.O_RDONLY | os.O_CLOEXEC)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -186,7 +185,7 @@ async def _writable(driver: ReplicaDriver) -> None:
 
 
 async def _begun(driver: ReplicaDriver) -> None:
-    """Wait until it is known whether the store is writable. It is served in either case."""
+    """Wait until the store is either writable or known to be read-only."""
     await _until(driver, lambda: driver.status.writable or not driver.status.changing)
 
 

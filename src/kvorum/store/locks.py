@@ -2,7 +2,7 @@
 
 A lock that was not renewed for ``LOCK_SECONDS`` has expired, and anyone may break it. Renewals are published
 in memory only, in the group's total order, so a held lock causes no writes to disk. Each node measures the
-time by its own clock from the moment it learns of the lock, and after a restart from the start. So no node
+time by its own clock from the moment it learns of the lock, or from its own start after a restart. So no node
 breaks a lock early.
 """
 
@@ -75,7 +75,7 @@ class Locks:
     def _changed(self, changes: Sequence[Change], node: str) -> None:
         """Apply changes of lock directories.
 
-        The node that created a lock holds it; one that renamed it may not.
+        The node that created a lock is its holder. After a rename, the holder is unknown.
         """
         holder = node if all(change.directory for change in changes) else ""
         for change in changes:

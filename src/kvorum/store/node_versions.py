@@ -1,4 +1,4 @@
-"""Reads the version and features of each node from the store, and keeps notes for nodes that are off."""
+"""Reads each node's version and features, and saves them in the store for when the node is offline."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from kvorum.store.fuse.corosync_conf import PATH as CONFIGURATION
 
 
 def node_versions(store: Store) -> NodeVersions:
-    """Returns every node with its version and features: the published ones, or else the last note."""
+    """Returns each node's version and features: as published, or else from its saved version.json."""
     published = _published(store)
     return NodeVersions(
         tuple(
@@ -33,7 +33,7 @@ def node_versions(store: Store) -> NodeVersions:
 
 
 async def keep_notes(store: Store) -> None:
-    """Write notes about changed versions, if that is this node's task. Raises like ``Store.transact``."""
+    """Update each node's version.json if this node is the ``keeper``. Raises like ``Store.transact``."""
     membership, published = store.membership, _published(store)
     if membership.cluster is None or not membership.quorate or keeper(published) != store.node:
         return

@@ -1,7 +1,7 @@
 """A marker for a node that is being renamed.
 
 After a power failure, the host name and corosync.conf may have different names for the node. A marker beside
-the database says that both belong to it. The name in corosync.conf counts.
+the database lists both names, and the store uses the one that is in corosync.conf.
 """
 
 from __future__ import annotations

@@ -128,15 +128,15 @@ class ReplicaDriver:
     def listen(self, listener: Callable[[Heard], None]) -> Callable[[], None]:
         """Call ``listener`` for every change, status and published value.
 
-        Returns a function that stops it.
+        Returns a function that removes the listener.
         """
         self._listeners.append(listener)
         return lambda: self._listeners.remove(listener)
 
     def show_before_synced(self, show: Callable[[Callable[[], None]], None] | None) -> None:
-        """Acknowledge changes only when they are visible on this node.
+        """Delay the acknowledgement of changes until they are visible in this node's /etc/pve.
 
-        ``show(then)`` must call ``then`` when they are, and after a short time in any case.
+        ``show(then)`` must call ``then`` once the changes are visible, or after a short timeout.
         """
         self._show = show
 
@@ -162,7 +162,7 @@ class ReplicaDriver:
         """Be a member of the group until cancelled. Then leave, write what is queued, and close.
 
         Listeners are not told that this node leaves. They keep the last status until the next store starts,
-        and changes wait for it.
+        and changes wait for that start.
         """
         ticking = self._loop.create_task(self._tick())
         try:
@@ -203,7 +203,7 @@ class ReplicaDriver:
             del self._waiting[number]
 
     def _watch_oldest(self, oldest: int, seconds: float) -> None:
-        """Repeat ``RequestOverdue``, ever less often, while the same request is the oldest one."""
+        """Send ``RequestOverdue`` with exponential back-off while the same request remains the oldest."""
         waiting = next(iter(self._waiting), None)
         if waiting is None:
             self._watching = False
@@ -244,7 +244,7 @@ class ReplicaDriver:
         self.feed(PublishLocal(key, value, ttl))
 
     def feed(self, event: Event) -> None:
-        """Pass an event to the replica. If it has not got the time for a while, pass that first."""
+        """Pass an event to the replica, preceded by a ``Clock`` event if the last one is too old."""
         now = time.clock_gettime(time.CLOCK_BOOTTIME)
         if now - self._told_at >= CLOCK_SECONDS:
             self._told_at = now
@@ -259,7 +259,7 @@ class ReplicaDriver:
             await asyncio.sleep(CLOCK_SECONDS)
 
     def _step(self, event: Event) -> None:
-        """Pass an event to the replica and carry out the effects: first datagrams and disk writes."""
+        """Pass an event to the replica and carry out its effects, starting with datagrams and disk writes."""
         before = self._replica.status.members
         effects = self._replica.step(event)
         for effect in effects:

@@ -21,7 +21,7 @@ _GUEST = re.compile(r"nodes/([^/]+)/(qemu-server|lxc)/(\d+)\.conf")
 
 
 class TreeConflict(Conflict):
-    """A change that the tree refuses. ``errno`` is the error of a file system for it."""
+    """A change that the tree refuses. ``errno`` is the error that the file system returns for it."""
 
     def __init__(self, number: int, sentence: str) -> None:
         super().__init__(sentence)
@@ -91,8 +91,8 @@ class Tree:
     ) -> tuple[tuple[Change, ...], tuple[File | None, ...]]:
         """Apply all operations as one change; returns the changes, and the previous file at each path.
 
-        Raises ``Conflict`` and changes nothing if one of them fails. It is a ``TreeConflict`` unless one of
-        ``expect`` is not met.
+        Raises ``Conflict`` and changes nothing if one of them fails. A failed precondition raises a plain
+        ``Conflict``, and a failed operation a ``TreeConflict``.
         """
         for precondition in expect:
             self._check(precondition)

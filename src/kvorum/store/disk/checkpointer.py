@@ -23,15 +23,16 @@ from kvorum.store.protocol import Record
 log = logging.getLogger(__name__)
 
 PAUSE_SECONDS = 0.2
-"""Seconds for which a record waits for others, since waking the thread costs more than the record."""
+"""Seconds to wait for further records before the thread is woken, which costs more than storing a record."""
 BATCH = 256
-"""The number of records that ends this wait."""
+"""The number of gathered records at which the thread is woken without further waiting."""
 REST_SECONDS = 2.0
-"""Seconds after the last batch at which free memory is returned: large records leave unused pages."""
+"""Seconds after a batch at which free memory is returned to the kernel. Large records leave unused pages
+behind."""
 RETRY_SECONDS = 1.0
 _LOCKED = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED)
 _UNKNOWN_AFTER = (sqlite3.SQLITE_IOERR_FSYNC, sqlite3.SQLITE_IOERR_DIR_FSYNC)
-"""After a failed sync, nobody knows which data the kernel has dropped, so nothing is tried again."""
+"""The errors that are not retried: after a failed sync, it is unknown which data the kernel has dropped."""
 
 Settled: TypeAlias = concurrent.futures.Future[None]
 Batch: TypeAlias = list[Entry]
@@ -55,11 +56,12 @@ class Checkpointer:
         failed: Callable[[str], None],
         refused: Callable[[str], None],
     ) -> None:
-        """``taken`` gets the sequence and the serial of the last record that the database has on disk.
+        """Open the database and start the thread.
 
-        It is called at least once at the start, after the records of the previous journal were moved.
-        ``failed`` gets a sentence when the thread ends with an error. ``refused`` gets one while the disk
-        takes no writes.
+        ``taken`` gets the sequence and the serial of the last record that the database has on disk. It is
+        called at least once at the start, after the records of the previous journal were moved. ``failed``
+        gets an error message when the thread ends with an error. ``refused`` gets one when the disk
+        temporarily refuses writes.
         """
         self._path = path
         self._taken, self._failed, self._refused = taken, failed, refused
@@ -77,9 +79,9 @@ class Checkpointer:
         self._thread.start()
 
     def _open(self) -> tuple[Database | None, int, int]:
-        """Returns the database, the new journal's life, and the last valid sequence.
+        """Returns the database, the new journal's generation (``life``), and the last valid sequence.
 
-        The database is ``None`` while its disk takes no writes. The other values then come from a copy.
+        The database is ``None`` while its disk refuses writes. The other values then come from a copy.
         """
         try:
             database = Database(self._path)
@@ -91,7 +93,7 @@ class Checkpointer:
         return database, database.life, database.sequence
 
     def put(self, sequence: int, record: Record, *, at_once: bool) -> None:
-        """Queue a record. ``at_once`` means that somebody waits for it."""
+        """Queue a record. With ``at_once``, pass it to the thread without waiting for further records."""
         self._gathered.append((sequence, record))
         if at_once or len(self._gathered) >= BATCH:
             self._hand_over()
@@ -173,7 +175,7 @@ class Checkpointer:
         return done and not closing
 
     def _commit(self, entries: Batch | None) -> bool:
-        """Commit until it succeeds; returns ``False`` if the store is closed before.
+        """Commit the entries, retrying until it succeeds; returns ``False`` if the store is closed first.
 
         ``None`` stands for the entries in the previous journal that the database lacks.
         """
@@ -209,7 +211,7 @@ class Checkpointer:
                 log.warning("not enough space for a journal next to '%s': %s", self._path, error)
 
     def _sentence(self, error: OSError | sqlite3.OperationalError) -> str:
-        """Returns the sentence for an error that an administrator can fix without a restart, else ""."""
+        """Returns the message for an error that an administrator can fix without a restart, else ""."""
         if isinstance(error, sqlite3.OperationalError):
             if error.sqlite_errorcode & 0xFF in _LOCKED:
                 return f"another program keeps the store's database '{self._path}' locked"

@@ -3,7 +3,7 @@
 A record is durable as soon as the journal has it. The database stores records later, many at once, and
 remembers the sequence of the last one. ``load`` combines both. A damaged database is set aside as a whole.
 
-The format grows by new tables and keys. The meaning of existing ones never changes.
+The format may only be extended with new tables and keys. The meaning of existing ones never changes.
 """
 
 from __future__ import annotations
@@ -46,14 +46,14 @@ class DatabaseError(KvorumError):
 
 
 Entry: TypeAlias = tuple[int, Record]
-"""A sequence and its record."""
+"""A record with its sequence number in the journal."""
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder: msgspec.msgpack.Decoder[Record] = msgspec.msgpack.Decoder(Record)
 
 
 def encode(record: Record) -> bytes:
-    """Returns a record for the journal, without the previous contents, which the database has."""
+    """Encodes a record for the journal. Omits the files' previous contents, which the database has."""
     return _encoder.encode(replace(record, before=()) if record.before else record)
 
 
@@ -149,7 +149,7 @@ def _waiting(path: Path, meta: Mapping[str, object]) -> list[Entry]:
 
 
 def _with_before(connection: sqlite3.Connection, entries: list[Entry]) -> list[Entry]:
-    """Returns the journal's records with the previous contents, from the database or from earlier records."""
+    """Returns the journal's records with ``before`` filled in from the database or from earlier records."""
     known: dict[str, File | None] = {}
 
     def read(path: str) -> File | None:
@@ -183,17 +183,17 @@ def take(stored: Stored, record: Record) -> None:
 
 
 class Database:
-    """Writes the database, in a thread of the caller's. Every method may raise ``sqlite3.Error``.
+    """Writes the database. All methods block, and may raise ``sqlite3.Error``.
 
     After ``commit``, everything up to its last entry survives a power failure (synchronous=FULL).
     """
 
     def __init__(self, path: Path) -> None:
-        """Continue after ``load``. Raises like it."""
+        """Open a database that ``load`` has already read. Raises ``sqlite3.Error`` and ``OSError``."""
         self._connection = _connect(path)
         meta = dict(self._connection.execute("SELECT key, value FROM meta"))
         self.life = int(meta.get("life", 0)) + 1
-        """The number of the journal that begins with the first commit."""
+        """The generation number of the new journal. The first commit records it."""
         self.waiting = _with_before(self._connection, _waiting(path, meta))
         """The records of the previous journal that this database lacks."""
         self.sequence = self.waiting[-1][0] if self.waiting else int(meta.get("sequence", 0))
@@ -205,7 +205,7 @@ class Database:
         self._connection.close()
 
     def commit(self, entries: Sequence[Entry]) -> None:
-        """Store records in order, all or none. An empty list only begins the new journal's life."""
+        """Store records in order, all or none. An empty list only records the new journal's generation."""
         connection = self._connection
         connection.execute("BEGIN IMMEDIATE")
         try:

@@ -37,11 +37,11 @@ class Disk:
         failed: Callable[[str], None],
         refused: Callable[[str], None],
     ) -> None:
-        """Continue after ``database.load`` has read ``path``.
+        """Open the database at ``path`` for writing. ``database.load`` must have read it first.
 
-        ``failed`` gets a sentence when the disk is broken. Nothing is written or reported as synced from then
-        on. ``refused`` gets one when the disk is full or another program locks the file. Writing is then
-        retried once a second, and ``synced`` reports success.
+        ``failed`` gets an error message when the disk is broken. Nothing is written or reported as synced
+        from then on. ``refused`` gets one when the disk is full or another program locks the file. Writing is
+        then retried once a second, and ``synced`` reports success.
         """
         self._path = path
         self._tell_synced, self._tell_failed, self._tell_refused = synced, failed, refused
@@ -54,8 +54,8 @@ class Disk:
         self._appended = self._flushed = (self._sequence, 0)
         """(sequence, serial) of the last record in the journal, and of the last one that is synced there."""
         self._direct = max(1, self._sequence)
-        """The sequence of the last record that only the database gets, or 0 when the database has it. At the
-        start, this covers the records of the previous journal."""
+        """The sequence of the last record that bypassed the journal, or 0 once the database has stored it. At
+        the start, the records of the previous journal count as such records."""
         self._promised = 0
         self._refusing = False
         self._broken = False
@@ -104,7 +104,7 @@ class Disk:
             return journal.append(self._sequence, self._flushed[0], database.encode(record))
         except OSError as error:
             if error.errno in PASSING:
-                return False  # the database gets the record, and reports it if its disk is full, too
+                return False  # the record goes to the database, which reports a full disk itself
             self._failed(f"can't write the store's journal next to '{self._path}': {error}")
             return False
 
@@ -140,7 +140,7 @@ class Disk:
             self._tell_failed(sentence)
 
     def _promise(self, serial: int) -> None:
-        """Report what is synced, unless the database takes no writes or the disk is broken."""
+        """Report the highest synced serial, unless the database refuses writes or the disk is broken."""
         self._promised = max(self._promised, serial)
         if not self._refusing and not self._broken:
             self._tell_synced(self._promised)

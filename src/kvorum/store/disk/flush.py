@@ -13,7 +13,7 @@ from collections.abc import Callable
 log = logging.getLogger(__name__)
 
 Done = Callable[[OSError | None], None]
-"""Gets the result of a sync, in the event loop."""
+"""A callback that gets the error of a sync, or ``None`` on success. It runs in the event loop."""
 
 
 class Flusher(ABC):

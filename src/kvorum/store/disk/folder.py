@@ -1,4 +1,4 @@
-"""The folder of the store's database: whether it takes writes now, and how its file system writes."""
+"""Checks whether the database's folder is writable, and whether its file system is copy-on-write."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ PASSING = {
     errno.EDQUOT: "its disk quota is used up; free some space",
     errno.EROFS: "its file system is read-only; see 'dmesg' for disk errors, then mount it writable",
 }
-"""Errors of a write that go away when their cause is removed, with what to do. A failed sync is not among
-them: afterwards nobody knows what the disk has."""
+"""The temporary write errors, each with advice for the administrator. A failed sync is not temporary:
+afterwards, it is unknown what is on the disk."""
 _COPY_ON_WRITE = {0x9123683E: "btrfs", 0xCA451A4E: "bcachefs"}
 _PROBE_BYTES = 64 * 1024
 
@@ -35,9 +35,10 @@ def refusal(folder: Path) -> OSError | None:
 
 
 def copies_on_write(folder: Path) -> bool:
-    """Returns whether overwriting existing data needs free space there, by the type from statfs(2).
+    """Returns whether ``folder`` is on a copy-on-write file system, according to statfs(2).
 
-    Then it is not safe to write to a mapped file: on a full disk, that ends the process (SIGBUS).
+    On such a file system, even overwriting data needs free space. So writing to a mapped file is unsafe: on a
+    full disk, the process gets SIGBUS.
     """
     told = ctypes.create_string_buffer(256)
     if ctypes.CDLL(None).statfs(os.fsencode(folder), told):
@@ -47,7 +48,7 @@ def copies_on_write(folder: Path) -> bool:
 
 @contextlib.contextmanager
 def copied(path: Path) -> Iterator[Path]:
-    """Yields an in-memory copy of a database that can't be opened in place, with its other files."""
+    """Copies a database that can't be opened in place, with its journals, to tmpfs; yields the new path."""
     memory = Path("/dev/shm")  # noqa: S108
     with tempfile.TemporaryDirectory(dir=memory if os.access(memory, os.W_OK) else None) as folder:
         for file in path.parent.glob(f"{path.name}*"):

@@ -6,10 +6,10 @@ The file has its full size from the start. So a sync writes only data, and a ful
 the file system copies on write.
 
 The header of a record has: magic, life, sequence, the last synced sequence at the time of writing, length,
-and the CRC-32 of the whole record. Each start of the store begins a new life, which the database records, so
-older records are ignored. Sequences have no gaps. If one is missing although a later record says that it was
-synced, the journal is damaged. An incomplete record at the end that was never synced is dropped. A new format
-needs a new magic.
+and the CRC-32 of the whole record. Each start of the store begins a new generation of the journal (a "life").
+The database stores its number, and records of older lives are ignored. Sequences have no gaps. If one is
+missing although a later record says that it was synced, the journal is damaged. An incomplete record at the
+end that was never synced is dropped. A new format needs a new magic.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ HALF_BYTES = 2 << 20
 
 
 class DamagedJournal(Exception):
-    """The journal lacks records that were synced; ``str()`` is the sentence."""
+    """The journal lacks records that were synced. The message names the first missing one."""
 
 
 class Journal:
@@ -129,9 +129,9 @@ def read(path: Path, life: int, applied: int) -> list[tuple[int, bytes]]:
 
 
 def _records(content: bytes, life: int) -> Iterator[tuple[int, int, bytes]]:
-    """Yields every complete record of a life, in both halves.
+    """Yields every complete record of generation ``life``, from both halves of the file.
 
-    They include old ones, which have lower sequences.
+    This includes records that the database already has; their sequences are lower.
     """
     for start in range(0, len(content), HALF_BYTES):
         place, end = start, min(start + HALF_BYTES, len(content))

@@ -12,9 +12,9 @@ from collections import Counter
 
 HISTORY_DAYS = 7
 HISTORY_OF_A_FILE = 100
-"""The changes that are kept of each file, so that a file that changes often does not displace the others."""
+"""The number of revisions kept per file, so that a file that changes often does not displace the others."""
 _MORE_OF_A_FILE = 25
-"""The number of changes of a file after which it is checked."""
+"""The number of new revisions of a file after which its limit is checked."""
 HISTORY_ROWS = 20_000
 HISTORY_BYTES = 64 << 20
 _AT_ONCE = 256
@@ -83,7 +83,7 @@ class Pruning:
         self._rows, self._bytes = self._rows - rows, self._bytes - size
 
     def _prune_oldest(self, too_old: float) -> bool:
-        """Delete the oldest revisions if they exceed the limits. Returns ``False`` if none is left."""
+        """Delete a batch of the oldest revisions beyond the limits. Returns ``False`` if there were none."""
         oldest = "SELECT id, time, coalesce(length(before), 0) FROM history ORDER BY id LIMIT ?"
         rows, size, last = self._rows, self._bytes, None
         for number, when, length in self._connection.execute(oldest, (_AT_ONCE,)).fetchall():

@@ -1,4 +1,4 @@
-"""Reads the history of a file from the database while a thread writes to it, which WAL allows."""
+"""Reads a file's history from the database. WAL allows this while another thread writes."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MOST = 1000
 
 
 def read_history(database: Path, path: str, number: int = 0, most: int = 100) -> tuple[Revision, ...]:
-    """Returns the changes of ``path``, newest first, at most ``most``; or only ``number``, with its content.
+    """Returns up to ``most`` revisions of ``path``, newest first, or only revision ``number`` with content.
 
     Blocks on the disk, so don't call it in the event loop. Raises ``KvorumError`` if the database can't be
     read.

@@ -1,13 +1,14 @@
 """Aborts the requests to /etc/pve when the store's daemon is killed: ``python -I -S abort.py PLACE``.
 
-Without this, a killed daemon may never end. One of its threads tells the kernel what it must no longer cache,
-and the kernel may block that thread until a request on the same directory is answered. If the daemon is
-killed just then, the thread waits for the request, and the request waits for the daemon: the kernel aborts
-requests only after the daemon has ended.
+Without this, a killed daemon may never end. One of its threads sends cache invalidations to the kernel, and
+the kernel may block that thread until a request on the same directory is answered. If the daemon is killed
+just then, the thread waits for the request, and the request waits for the daemon: the kernel aborts requests
+only after the daemon has ended.
 
-So this separate process waits for the daemon's end. The kernel sends it SIGTERM when the thread that started
-it ends (PR_SET_PDEATHSIG), and it then aborts all requests. A line on its input means that the file system
-was unmounted normally. It imports no package, to save memory.
+So this separate process waits for the daemon to die. When the thread that started the process ends, the
+kernel sends the process SIGTERM (PR_SET_PDEATHSIG), and the process aborts all requests. A line on standard
+input means that the file system was unmounted normally. To save memory, this module imports only from the
+standard library.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ def end_requests(place: str) -> None:
 
 
 def main(place: str) -> None:
-    """Wait for the daemon's end, or for the line that says that there is nothing to do."""
+    """Abort the requests when the daemon dies, or exit when a line on stdin reports a normal unmount."""
 
     def carry_out(_signal: int, _frame: FrameType | None) -> None:
         end_requests(place)

@@ -21,7 +21,7 @@ Handlers = TypeVar("Handlers", bound=type[pyfuse3.Operations])
 
 
 def answer_always(handlers: Handlers) -> Handlers:
-    """Class decorator that makes all request handlers of a class answer."""
+    """Class decorator that turns unexpected exceptions of all request handlers into EIO."""
     for name, original in vars(pyfuse3.Operations).items():
         handler = getattr(handlers, name)
         if inspect.iscoroutinefunction(original) and handler is not original:

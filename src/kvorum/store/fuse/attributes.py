@@ -19,11 +19,12 @@ from kvorum.store.replica_driver import ReplicaDriver
 BLOCK = 4096
 _CACHE_SECONDS = 3600.0
 _KEPT_MAX = 8192
-"""The number of cached entries. A listing needs all entries of a directory, a change only its own."""
+"""The maximum number of cached entries. A directory listing needs all its entries, and a change replaces only
+the entry of the changed file."""
 
 
 class Attributes:
-    """Creates the entries for the kernel.
+    """Creates and caches the ``EntryAttributes`` that the kernel asks for.
 
     Files belong to root:www-data, and ``priv`` to root alone. Without quorum there are no write permissions.
     """
@@ -44,8 +45,8 @@ class Attributes:
         self._changing = changing
         self._quorate = quorate
         self._kept: dict[str, tuple[File | None, int, EntryAttributes, FileNameT]] = {}
-        """Path to the file (``None`` for a directory), the inode, and the entry and
-        name that were made for them."""
+        """The cache. Maps a path to its file (``None`` for a directory), inode, attributes and encoded
+        name."""
         try:
             self.gid = grp.getgrnam("www-data").gr_gid
         except KeyError:
@@ -82,8 +83,8 @@ class Attributes:
     ) -> Iterator[tuple[FileNameT, File | None, EntryAttributes | None]]:
         """Yields the name, file and entry for each name in a directory; ``None`` for entries that are gone.
 
-        This does the same as ``of`` for thousands of names without a call for each, which took a third of the
-        time of a listing.
+        This is equivalent to calling ``of`` for each name. The cache look-up is inlined, because with
+        thousands of names the calls would take a third of the listing's time.
         """
         files, numbers = self._tree.files_by_path, self._inodes.by_path
         all_kept, changing = self._kept, self._changing

@@ -1,4 +1,4 @@
-"""Checks a corosync.conf that is edited by hand before it is distributed. An invalid one is refused on close.
+"""Validates a hand-edited corosync.conf before it is distributed. If it is invalid, close(2) fails.
 
 The file system calls this before it passes a change to the group. A refused version has no effect. The reason
 goes to the journal and is published to all nodes as ``REFUSED`` (for ``.members``, the web page and the
@@ -46,7 +46,7 @@ class Judge:
         self._driver = driver
         self._membership = membership
         self._refused_at = 0
-        """The newest known version at the time when this node published a refusal."""
+        """The newest known ``config_version`` at the time when this node published a refusal."""
 
     def heard(self, published: Published) -> None:
         """Clear this node's refusal when its corosync runs a later version, whoever made it."""
@@ -87,9 +87,11 @@ class Judge:
         return None
 
     def _errors(self, text: str) -> tuple[str, ...]:
-        """Compare with the newer of the running version and the store's: an editor may have moved the latter.
+        """Returns the errors in ``text``, compared with the newest known configuration.
 
-        A file in /etc/corosync counts only if corosync runs that version.
+        That is the store's file or the one in /etc/corosync, because an editor may have moved the store's
+        file away. While the store has a file, the one in /etc/corosync counts only if corosync runs its
+        version.
         """
         old = self._newest()
         if old is None or text == old.text:
@@ -130,6 +132,9 @@ def number(value: bytes | None) -> int:
 
 
 async def _read_by_corosync(text: str) -> tuple[str, ...]:
-    """Use a task: requests of the file system are not tasks, and a time limit needs one."""
+    """Returns the errors that corosync itself finds in ``text``.
+
+    The check runs in a task, because its timeout needs one and FUSE handlers don't run in tasks.
+    """
     said = await asyncio.ensure_future(own_check(text))
     return (said,) if said else ()

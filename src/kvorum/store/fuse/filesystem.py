@@ -71,7 +71,7 @@ class Filesystem(pyfuse3.Operations):
         membership: MembershipSource,
         stalled: Callable[[], None] = lambda: os.kill(os.getpid(), signal.SIGTERM),
     ) -> None:
-        """``stalled`` is called when the kernel takes no notifications. The daemon must then end."""
+        """``stalled`` is called when the kernel stops accepting notifications. The daemon must then exit."""
         super().__init__()
         self._driver = driver
         self._tree = driver.tree
@@ -189,7 +189,7 @@ class Filesystem(pyfuse3.Operations):
         return self._attributes.of(path)
 
     async def _touch_lock(self, ctx: RequestContext, path: str, mtime_ns: int) -> None:
-        """Renew a lock, or break it if it has expired. A time of 0 asks to break it."""
+        """Renew a lock or, if ``mtime_ns`` is 0, break it. Only an expired lock can be broken."""
         if mtime_ns:
             try:
                 self._locks.renew(path)
@@ -230,7 +230,7 @@ class Filesystem(pyfuse3.Operations):
         self._directories.release(fh)
 
     async def fsyncdir(self, fh: FileHandleT, datasync: bool) -> None:
-        """Do nothing: everything that was answered is on disk."""
+        """Do nothing: every change that was acknowledged is already on disk."""
 
     # Names
 
@@ -297,7 +297,7 @@ class Filesystem(pyfuse3.Operations):
             await self._transactions.commit(requester(ctx), Rename(source, target))
         self._cache.lost_its_name(target, replaced)
         self._inodes.renamed(source, target)
-        if overtaken:  # the kernel moves the entry from before another node's change
+        if overtaken:  # the kernel is moving an entry that predates another node's change
             self._cache.notify_entry(target)
 
     async def _refuse(self, *_: Any, **__: Any) -> Any:

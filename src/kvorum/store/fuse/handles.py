@@ -3,8 +3,8 @@
 A handle has changes to commit after a write, a truncation through it, O_TRUNC at open, or the creation of the
 file.
 
-- ``flush`` (close(2), also of a duplicate) commits only what was written. A shell closes a duplicate of a
-  file that it has just truncated before it writes to it.
+- ``flush`` (close(2), also of a duplicate) commits only what was written. It does not commit O_TRUNC alone,
+  because a shell opens the file with O_TRUNC and closes a duplicate descriptor before it writes.
 - ``release`` commits the rest. It does not retry what a close failed to commit: the program got the error,
   and others may have written since.
 """
@@ -29,7 +29,7 @@ class Handle:
     buffer: bytearray | None = None
     """The content as this handle sees it, once it differs from the file."""
     written: bool = False
-    """Whether it was written or truncated through the handle since the last commit."""
+    """Whether the file was written or truncated through this handle since the last commit."""
     pending: bool = False
     """Whether the file was created, or opened with O_TRUNC, and nothing was committed since."""
     failed: bool = False
@@ -39,10 +39,10 @@ class Handle:
     committing: bool = False
     """Whether a commit is in progress. What is written now needs another one."""
     alone: bool = False
-    """Whether only this handle has the file open, write-only and truncated: the kernel has
-    its whole content."""
+    """Whether the file was created or truncated by a write-only open, and no other handle has it open. The
+    kernel then has its whole content."""
     shown: bool = True
-    """Whether the kernel may cache the file's attributes. It drops them at each write."""
+    """Whether the kernel may have cached the file's attributes. The kernel drops them at each write."""
     commits: asyncio.Lock = field(default_factory=asyncio.Lock, repr=False, compare=False)
     """Held during a commit, so that a close or sync in the meantime waits for the result."""
 
@@ -57,7 +57,7 @@ class Handle:
         return self.buffer if self.dirty or self.committing else None
 
     def known_to_kernel(self, data: bytes) -> bool:
-        """Returns whether the kernel caches no attributes, and no content but ``data``."""
+        """Returns whether the kernel's cache is still valid: no attributes, and no content but ``data``."""
         return self.alone and not self.shown and (self.buffer or b"") == data
 
     def write(self, offset: int, data: bytes, base: bytes) -> None:
@@ -101,7 +101,7 @@ class Handles:
         self._last = 1
 
     def add(self, handle: Handle) -> int:
-        """Returns the number by which the kernel will use the handle."""
+        """Register the handle; returns the number by which the kernel refers to it."""
         self._last += 1
         self.by_number[self._last] = handle
         return self._last

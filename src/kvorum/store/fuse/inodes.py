@@ -54,13 +54,13 @@ class Inodes:
         return self._numbers
 
     def looked_up(self, *numbers: int) -> None:
-        """Count that the kernel was given each of these numbers once more."""
+        """Increment the kernel's lookup count for each of these inode numbers."""
         lookups = self._lookups
         for number in numbers:
             lookups[number] = lookups.get(number, 0) + 1
 
     def forget(self, number: int, count: int) -> bool:
-        """Subtract ``count`` lookups of the kernel; returns whether it no longer knows the number."""
+        """Decrease an inode's lookup count by ``count``; returns whether the kernel has now forgotten it."""
         left = self._lookups.get(number, 0) - count
         if left > 0:
             self._lookups[number] = left

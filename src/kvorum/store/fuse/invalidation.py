@@ -1,7 +1,7 @@
 """Tells the kernel which cached data is out of date, in a thread of its own.
 
-A notification may block in the kernel until a current request on the same inode is answered. The event loop
-answers requests, so a notification there would be a deadlock.
+A notification may block in the kernel until a pending request on the same inode is answered. The event loop
+answers the requests, so sending a notification from the loop could deadlock.
 """
 
 from __future__ import annotations
@@ -16,19 +16,19 @@ from collections.abc import Callable
 log = logging.getLogger(__name__)
 
 QUEUE_MAX = 300_000
-"""More than the number of entries in a full store."""
+"""The maximum number of queued notifications. It exceeds the number of entries in a full store."""
 STALL_SECONDS = 5.0
 """The longest time that the kernel may take for one notification, in seconds."""
 _LOOKS = 5
-"""The number of checks within that time that must find it unfinished. After the machine was
-paused, there is only one."""
+"""The number of checks per ``STALL_SECONDS``. A notification counts as stalled only if all of them find it
+unfinished. So a paused machine, which runs only one check when it resumes, causes no false alarm."""
 WAIT_SECONDS = 0.25
-"""The longest time that others wait for the notifications, when the node is too busy for the
-thread to run."""
+"""The longest time that ``when_told`` waits, in seconds. It matters when the node is too busy to run the
+thread."""
 
 
 class Invalidation:
-    """A bounded queue of notifications. ``stalled`` is called once when the kernel takes no more."""
+    """A bounded queue of notifications. ``stalled`` is called once if the kernel stops accepting them."""
 
     def __init__(self, stalled: Callable[[], None]) -> None:
         self._queue: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
@@ -36,17 +36,18 @@ class Invalidation:
         self._loop = asyncio.get_running_loop()
         self._look: asyncio.TimerHandle | None = None
         self._unfinished: tuple[float | None, int] = (None, 0)
-        """The start of the notification that the last check found in the kernel, and how many
-        checks found it."""
+        """The start time of the notification that was in progress at the last check, and the number of checks
+        that have seen it."""
         self._began: float | None = None
-        """The start of the notification that is in the kernel now."""
+        """The start time of the notification that is in progress."""
         self._given_up = False
         self._put = self._taken = 0
         """The numbers of notifications that were queued, and that the kernel has taken."""
         self._awaited = 0
-        """The number that the kernel must have taken before nobody has to wait."""
+        """The value that ``_taken`` must reach before ``when_told`` calls back."""
         self._unawaited = 0
-        """The number that the kernel must have taken before others may wait for notifications again."""
+        """The position of the last notification that must not be waited for. Notifications that are queued
+        before ``_taken`` reaches it are not waited for either."""
         self._waiting: list[tuple[int, Callable[[], None]]] = []
         self._wake_at: int | None = None
         """The number of taken notifications at which the thread wakes the event loop."""
@@ -85,14 +86,17 @@ class Invalidation:
         self._tell_waiting()
 
     def close(self) -> None:
-        """Send what is queued, then stop. Nobody waits any longer."""
+        """Send the queued notifications, then stop. Waiting callbacks are called at once."""
         if self._look is not None:
             self._look.cancel()
         self._queue.put(None)
         self.wait_no_more()
 
     def wait_no_more(self) -> None:
-        """Stop waiting for what is queued now: it may depend on a request that waits for the callers."""
+        """Call the waiting callbacks now, and never wait for the notifications that are already queued.
+
+        Such a notification may be blocked by a request that in turn waits for one of the callbacks.
+        """
         self._awaited, self._unawaited = 0, self._put
         if self._waiting:
             self._release()

@@ -27,34 +27,32 @@ class KernelCache:
     def __init__(
         self, driver: ReplicaDriver, inodes: Inodes, handles: Handles, stalled: Callable[[], None]
     ) -> None:
-        """``stalled`` is called when the kernel takes no notifications. The daemon must then end."""
+        """``stalled`` is called when the kernel stops accepting notifications. The daemon must then exit."""
         self._driver = driver
         self._tree = driver.tree
         self._inodes = inodes
         self._handles = handles
         self.removed: dict[int, File] = {}
-        """The last content of each inode that has lost its name, until the kernel forgets the inode. Programs
-        that have the file open read it, and so do those that use a name which the kernel has not dropped yet.
-        """
+        """The last content of each unlinked inode, kept until the kernel forgets the inode. It serves
+        programs that still have the file open, or that open it by a name that the kernel still caches."""
         self.shown: dict[int, File] = {}
-        """The content that the kernel may have cached for an inode, by its last lookup or change."""
+        """The content that the kernel may have cached for each inode, as of its last lookup or change."""
         self._changing: Counter[str] = Counter()
         """The paths that are being changed through this file system."""
         self._locked: Counter[str] = Counter()
         """The directories that the kernel locks for requests which wait for other nodes."""
         self._removing: dict[str, bool] = {}
-        """The names that the kernel is removing by a current request, and whether a notification was skipped
-        for that reason."""
+        """Maps each path that a pending request is removing to whether a notification for it was skipped."""
         self._invalidation = Invalidation(stalled)
         driver.show_before_synced(self._invalidation.when_told)
 
     def close(self) -> None:
-        """Send the notifications that are queued, and let nobody wait for them."""
+        """Send the queued notifications, and stop delaying acknowledgements for them."""
         self._driver.show_before_synced(None)
         self._invalidation.close()
 
     def looked_up(self, inode: int, path: str) -> None:
-        """Note that the kernel was given the inode once more, and may cache its current file."""
+        """Count a lookup of the inode, and note that the kernel may cache the file's current content."""
         self._inodes.looked_up(inode)
         file = self._tree.read(path)
         if file is not None:
@@ -67,7 +65,7 @@ class KernelCache:
             self.shown.pop(inode, None)
 
     def content(self, inode: int) -> bytes:
-        """Returns the file's content, also if it has lost its name."""
+        """Returns the file's content, even if the file was unlinked."""
         path = self._inodes.path(inode)
         file = self._tree.read(path) if path is not None else self.removed.get(inode)
         return file.data if file is not None else b""
@@ -85,8 +83,8 @@ class KernelCache:
     def changing(self, paths: Sequence[str], directories: Sequence[str]) -> Iterator[None]:
         """Note that a request changes ``paths`` while the context is open.
 
-        The kernel locks ``directories`` until the request is answered. So nobody may wait for notifications
-        about names in them: these wait for the lock.
+        The kernel locks ``directories`` until the request is answered. Notifications about names in these
+        directories block on that lock, so nothing may wait for those notifications.
         """
         if directories:
             self._invalidation.wait_no_more()
@@ -125,10 +123,12 @@ class KernelCache:
             self.notify_entry(change.path)
 
     def _replaced(self, inode: int, change: Change) -> bool:
-        """Returns whether the path gets a new inode: the change is not from here, and nobody writes here.
+        """Give the changed path a new inode if necessary; returns whether it did.
 
-        If the old inode were changed in place, a program that is reading it would get a mix of both contents.
-        So would one that opens it before the kernel has dropped the old content.
+        That is necessary when the content changes, the change did not come through this mount, and no program
+        has the file open for writing. If the old inode were changed in place, a program that is reading it
+        would get a mix of both contents. So would one that opens it before the kernel has dropped the old
+        content.
         """
         old = self.shown.get(inode)
         if (

@@ -106,7 +106,7 @@ def _abort_on_death(place: Path) -> Iterator[None]:
 async def _unmount(place: Path) -> None:
     """Remove the mounts that killed daemons have left at ``place``; they answer ENOTCONN.
 
-    ``stat`` does not tell of all of them, because the kernel may answer it from its cache.
+    ``stat`` can't detect all of them, because the kernel may answer it from its cache.
     """
     for _ in range(await asyncio.to_thread(_left_mounted, place)):
         await _detach(place)

@@ -29,7 +29,7 @@ _IMMUTABLE = 0x10
 _MNT_DETACH = 2
 _MS_RDONLY, _MS_NOSUID, _MS_NODEV, _MS_NOEXEC = 1, 2, 4, 8
 _NAMED = 20
-"""The number of found files that the log names."""
+"""The maximum number of stray files that the log message lists."""
 
 
 def guard(place: Path, aside: Path) -> None:
@@ -38,7 +38,7 @@ def guard(place: Path, aside: Path) -> None:
     Files in it are moved to a new folder in ``aside`` and named in the log.
     """
     if os.path.ismount(place):
-        return  # the empty file system of an earlier start
+        return  # an earlier start has already mounted the empty file system
     try:
         place.mkdir(parents=True, exist_ok=True)
         if any(place.iterdir()):

@@ -1,4 +1,4 @@
-"""Reads and writes open files. When a changed file is closed or synced, all of it is one transaction."""
+"""Reads and writes open files. Closing or syncing a changed file commits it in one transaction."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ class OpenFiles:
             )
 
     def open(self, inode: int, flags: int, ctx: RequestContext) -> FileInfo:
-        """Open a file, or the content that a virtual file has now."""
+        """Open a file. For a virtual file, the handle keeps a snapshot of the current content."""
         if inode in self._cache.removed and not flags & _WRITING:
             return self._opened(Handle(inode))
         path = self._inodes.existing(inode)
@@ -239,8 +239,8 @@ class OpenFiles:
 
 
 def _only_writes(flags: int) -> bool:
-    """Returns whether the file can't be written by mmap(2).
+    """Returns whether the file is opened write-only, which rules out writes through mmap(2).
 
-    For such writes, the kernel does not always drop the attributes.
+    After a write through mmap, the kernel does not always drop the cached attributes.
     """
     return flags & os.O_ACCMODE == os.O_WRONLY

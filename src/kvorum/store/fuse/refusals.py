@@ -1,6 +1,7 @@
 """Refuses a change without asking the group, if this node's tree already forbids it.
 
-The group refuses the same changes with the same errno (``tree.TreeConflict``) when another node was first.
+If another node's change wins a race, the group refuses the change with the same errno
+(``tree.TreeConflict``).
 """
 
 from __future__ import annotations

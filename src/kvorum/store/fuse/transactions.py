@@ -34,12 +34,13 @@ class Transactions:
         self._corosync_conf = corosync_conf
         self._cache = cache
         self.stopping = False
-        """Whether the store stops, so that only changes to open files may still end."""
+        """Whether the store is stopping. Only changes to files that are already open are then accepted."""
 
     def need_quorum(self, *, begun: bool = False) -> None:
-        """Raise EROFS without quorum, or when the store stops.
+        """Raise EROFS without quorum, or while the store is stopping.
 
-        ``begun``: a change to an open file may still end.
+        ``begun`` marks a change to a file that is already open, which is accepted while the store is
+        stopping.
         """
         if not self._membership.current.quorate or (self.stopping and not begun):
             raise FUSEError(errno.EROFS)
@@ -70,7 +71,10 @@ class Transactions:
 
 
 def requester(ctx: RequestContext) -> str:
-    """Returns the process that sent a request, for the history. Its name can only be read while it runs."""
+    """Describes the process that sent a request, for the history: ``uid 0 pid 123 vi``.
+
+    The name is missing if the process has already ended.
+    """
     name = ""
     with contextlib.suppress(OSError):  # the process has ended
         descriptor = os.open(f"/proc/{ctx.pid}/comm", os.O_RDONLY | os.O_CLOEXEC)

@@ -31,7 +31,7 @@ OBSERVED = (
 
 
 def link_target(name: str, node: str) -> str:
-    """Returns the target of a link at the top."""
+    """Returns the target of one of the symbolic links in ``LINKS``."""
     return f"nodes/{node}" if name == "local" else f"nodes/{node}/{name}"
 
 
@@ -54,7 +54,7 @@ class VirtualFiles:
             DEBUG: self._debug,
         }
         self.reserved = (*LINKS, *self._makers)
-        """The names at the top that programs can't create, move or remove."""
+        """The top-level names that programs can't create, move or remove."""
 
     @property
     def names(self) -> tuple[str, ...]:

@@ -1,9 +1,9 @@
 """Connects the replica to Corosync's closed process groups, and counts the votes with votequorum.
 
 While a ring forms, votequorum still reports the QDevice's vote for the previous ring. Only a notification of
-the quorum service is about the new ring. The vote counts after it was held for some time
-(``qdevice_settling``). That time is short if it starts with such a notification, and long if the group
-changed within a ring, since Corosync then sends none.
+the quorum service confirms the vote for the new ring. The vote counts after this partition has held it for a
+settling time (``qdevice_settling``). The settling time is short after such a notification. It is long if the
+group changed within a ring, because Corosync then sends no notification.
 """
 
 from __future__ import annotations
@@ -38,9 +38,12 @@ GROUP = "kvorum_store_v1"
 _OPEN_SECONDS = 60.0
 _SEND_SECONDS = 10.0
 _COUNT_SECONDS = 1.0
-"""Votes are counted again with the first message after this time. votequorum only reports changes of quorum,
-so it does not report a QDevice's vote that comes or goes while the members alone have a majority. Asking it
-at any other moment could block, if corosync hangs."""
+"""The age in seconds after which the next incoming message triggers a recount of the votes.
+
+votequorum only reports changes of quorum, so it does not report a QDevice's vote that comes or goes while the
+members alone have a majority. The recount waits for a message, because the query would block if corosync
+hangs.
+"""
 
 
 class CorosyncGroup:
@@ -56,12 +59,12 @@ class CorosyncGroup:
         settled: Path | None = None,
         inside: Callable[[], AbstractContextManager[None]] = contextlib.nullcontext,
     ) -> None:
-        """``address`` is this node's on its first link. Members send datagrams to it until ``listen_at``.
+        """``address`` is this node's address on its first link. It receives datagrams until ``listen_at``.
 
         ``settle_seconds`` returns the time for which the QDevice's vote must be held before it counts. Its
-        argument says whether Corosync confirmed the vote for the current ring. ``settled`` is a file in /run:
-        because of it, a restarted store need not wait again. ``inside`` is entered while connections are
-        opened (tests enter a network namespace there).
+        argument says whether Corosync confirmed the vote for the current ring. ``settled`` is a file in /run
+        that records a settled vote, so that a restarted store need not wait again. ``inside`` is entered
+        while connections are opened (tests enter a network namespace there).
         """
         self._on_ballot = on_ballot
         self._settle_seconds = settle_seconds
@@ -81,7 +84,7 @@ class CorosyncGroup:
         self._settling: asyncio.TimerHandle | None = None
         self._settled_file = settled
         self._settled_before = ""
-        """The ring and the group in which an earlier run has held the vote long enough."""
+        """The ring and members (``_place``) for which the vote had settled before the store restarted."""
         if settled is not None and settled.exists():
             self._settled_before = settled.read_text()
         self._ballot = Ballot(votes=0, expected=1)
@@ -267,9 +270,9 @@ class CorosyncGroup:
         self._tell_members()
 
     def _tell_members(self) -> None:
-        """Report the members with their ring.
+        """Report the group's members and the current ring to the replica.
 
-        A change of the ring follows that of the group and is reported again.
+        Corosync reports a new ring after the change of the group, so the members are then reported twice.
         """
         if self._handler is not None and not self._out and self._ring is not None and self._members:
             self._unsettle()
@@ -320,7 +323,7 @@ class CorosyncGroup:
         self._on_ballot(ballot)
 
     def _unsettle(self) -> None:
-        """Start the time after which the QDevice's vote counts."""
+        """Restart the settling time, after which the QDevice's vote counts."""
         if self._settling is not None:
             self._settling.cancel()
         if not self._ballot.qdevice:

@@ -1,7 +1,7 @@
 """Sends encrypted datagrams between the stores of a cluster, outside Corosync's total order.
 
-A datagram may be reordered, repeated or lost; ``protocol.sequencer`` and ``protocol.acks`` handle this. It
-replaces a Corosync message, which costs processor time on every node.
+A datagram may be reordered, repeated or lost; ``protocol.sequencer`` and ``protocol.acks`` handle this.
+Datagrams replace Corosync messages, which cost processor time on every node.
 
 Each node listens at the address of its first link. It sends its address and the key for its datagrams to the
 members through Corosync, which encrypts them. The key changes with each ring, and receivers accept only a
@@ -47,9 +47,9 @@ class DatagramTransport:
     """The socket of one node. Call all methods from the event loop's thread."""
 
     def __init__(self, nodeid: int, heard: Callable[[int, bytes], None]) -> None:
-        """``heard`` gets the node id and the message of each datagram.
+        """``heard`` gets the sender's node id and the message of each datagram.
 
-        It is never called within another method.
+        It is called from the event loop, never from within a method of this class.
         """
         self._nodeid = nodeid
         self._heard = heard
@@ -84,7 +84,7 @@ class DatagramTransport:
     def reach(self) -> bytes:
         """Returns this node's address and a new key, for the members of a new ring.
 
-        Drops those of the others.
+        Also forgets the other members' addresses and keys.
         """
         self._members = {}
         if self._socket is None:

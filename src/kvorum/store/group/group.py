@@ -12,7 +12,7 @@ from kvorum.store.protocol import Deliver, Event, MembersChanged
 
 
 class Group(Protocol):
-    """Total order and membership. Events go to ``handler``, but never within ``multicast``."""
+    """A group with total order and membership events. ``multicast`` never calls ``handler`` directly."""
 
     async def run(self, handler: Callable[[Event], None]) -> None:
         """Be a member until cancelled, then leave."""
@@ -43,7 +43,7 @@ class Group(Protocol):
         ...
 
     def leave(self, reason: str) -> None:
-        """Leave for good, because this node's disk has failed."""
+        """Leave permanently, because this node's disk has failed or its data is from another cluster."""
         ...
 
 

@@ -17,7 +17,8 @@ REMOVED = "removed-from-cluster"
 WARNED = "cluster-warnings"
 """The published key for a node's warnings about links and clocks: one sentence per line."""
 _ADDRESSES = tuple(f"ring{link}_addr" for link in range(8))
-"""The address of a node is that of its first link, which need not be link 0."""
+"""The keys of a node's link addresses. A node's address is that of its first link, which need not be link
+0."""
 
 
 def standalone(node: str, address: str = "127.0.0.1") -> Membership:
@@ -26,7 +27,7 @@ def standalone(node: str, address: str = "127.0.0.1") -> Membership:
 
 
 class MembershipSource:
-    """Derives a ``Membership`` from each status. Its version increases with each difference."""
+    """Derives a ``Membership`` from the replica's status, and increases its version at each change."""
 
     def __init__(self, config: Path | None, node: str, removed: Path | None = None) -> None:
         """``config`` is corosync.conf, or ``None`` on a standalone node.
@@ -44,7 +45,8 @@ class MembershipSource:
     def update(self, status: Status) -> bool:
         """Apply a new status; returns whether ``current`` has changed.
 
-        While members compare their states, the membership keeps its quorum, since writes wait for the result.
+        During a view change, the membership keeps its previous ``quorate``, because writes wait for the
+        result instead of failing.
         """
         old = self.current
         quorate, reason, adoptable = (

@@ -10,16 +10,16 @@ longer than ``PAUSE_SECONDS`` leaves its group. The defaults are those of corosy
 corosync-qdevice(8).
 
 A shorter time is enough if QNetd uses the ffsplit algorithm and Corosync confirmed the vote for the current
-ring: the time after which QNetd gives up a silent node. ffsplit gives the vote to a partition only after
-every connected node of the others was refused the vote for its ring and has answered. A node that is not
-connected loses the vote by itself before it can get it again. So every other partition has been without
-quorum for a moment and can't go on alone (``protocol.views``). The exception is a node whose ring changed
-while the refusal was on its way. QNetd hears from it within that time, or gives it up. docs/design/cluster.md
-has an example.
+ring. It is the time after which QNetd drops a silent node. ffsplit gives the vote to a partition only after
+it has denied the vote to every connected node of the other partitions, and each of these nodes has
+acknowledged that for its ring. A disconnected node drops the vote by itself before it can get it again. So
+every other partition has been without quorum for a moment and can't continue alone (``protocol.views``). The
+exception is a node whose ring changed while the denial was in transit. Within the shorter time, QNetd either
+hears from that node or drops it. docs/design/cluster.md has an example.
 
-A restarted store need not wait again if Corosync's ring and the store's group are the same as before. Since
-the vote first counted there, all other partitions are without quorum. To go on, they need a member of this
-one.
+A restarted store need not wait again if Corosync's ring and the store's group are the same as before. All
+other partitions have been without quorum since the vote first counted in this ring, and they can't continue
+without a member of this partition.
 """
 
 from __future__ import annotations
@@ -32,11 +32,12 @@ from kvorum.store.protocol import PAUSE_SECONDS
 _TOKEN_MS, _COEFFICIENT_MS = 3000, 650
 _DEVICE_MS, _DEVICE_SYNC_MS = 10_000, 30_000
 _GIVEN_UP = 1.5 * 0.8
-"""QNetd gives up a node after 1.5 heartbeats. A heartbeat is 0.8 of the QDevice's timeout."""
+"""QNetd's timeout for a silent node, as a multiple of the QDevice's timeout: QNetd drops a node after 1.5
+heartbeats, and a heartbeat is 0.8 of the QDevice's timeout."""
 
 
 def settle_seconds(config: Path, said: bool = False) -> float:
-    """Returns the time for the corosync.conf at ``config``, in seconds. Uses defaults if it can't be read.
+    """Returns the settling time in seconds for the file ``config``, or a default if it can't be read.
 
     ``said`` means that Corosync confirmed the vote for the current ring.
     """
@@ -48,7 +49,7 @@ def settle_seconds(config: Path, said: bool = False) -> float:
 
 
 def of_configuration(configuration: Configuration, said: bool = False) -> float:
-    """Returns the time for a configuration, in seconds."""
+    """Returns the settling time for a configuration, in seconds."""
     quorum = configuration.document.section("quorum")
     device = quorum.section("device") if quorum is not None else None
     if device is not None and said and _by_ffsplit(device):

@@ -30,7 +30,7 @@ answer comes first."""
 class StoreClient(Store):
     """A mirror of the store over its local socket. Use it as an async context manager.
 
-    While pve-cluster restarts, reads still work, and changes wait for it until their deadline.
+    While pve-cluster restarts, reads still work, and changes wait for the restart until their deadline.
     """
 
     def __init__(self, socket: Path) -> None:
@@ -83,7 +83,7 @@ class StoreClient(Store):
 
     @property
     def connected(self) -> bool:
-        """Whether pve-cluster is connected. Reads work without it."""
+        """Whether this client is connected to pve-cluster. Reads also work while it is not."""
         return self._connected.is_set()
 
     @property
@@ -129,7 +129,7 @@ class StoreClient(Store):
         return await self._ask(writer, message, left + _GRACE)
 
     def _exactly(self, expect: Expect) -> Expect:
-        """Returns the precondition extended by the content that its version has in this mirror."""
+        """Returns the precondition with the file's digest added, if the mirror has the expected version."""
         file = self._tree.read(expect.path)
         return Expect.of(file) if file is not None and file.version == expect.version else expect
 
@@ -170,9 +170,9 @@ class StoreClient(Store):
         return await self._ask_history(path, 0, most)
 
     async def revision(self, path: str, number: int) -> Revision:
-        """Returns one change of ``path`` with the content before it.
+        """Returns revision ``number`` of ``path``, including the file's content before that change.
 
-        Raises ``KvorumError`` if it is not known.
+        Raises ``KvorumError`` if this node has no such revision.
         """
         found = await self._ask_history(path, number, 1)
         if not found:
@@ -318,7 +318,7 @@ class StoreClient(Store):
             case messages.Value(node, key, value, ttl):
                 self._values[node, key] = (value, asyncio.get_running_loop().time() + ttl)
             case messages.Members(membership):
-                # The server sends this message last in its greeting, so the mirror is complete now.
+                # The server sends this message after the tree, so the mirror is complete now.
                 self._connected.set()
                 if membership != self._membership:
                     self._membership = membership

@@ -80,7 +80,7 @@ class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class Snapshot(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """A part of the whole tree, for a client that can't resume. It takes effect with the last part."""
+    """One chunk of the whole tree, for a client that can't resume. The last chunk applies them all."""
 
     last: bool
     version: int
@@ -180,7 +180,7 @@ class Unknown(msgspec.Struct, frozen=True):
     """A message of an unknown kind. The other side has a newer package."""
 
     id: int
-    """The number of the request, if it is one."""
+    """The request's id, if the message is a request."""
 
 
 def read_asking(data: bytes) -> ClientMessage | Unknown:

@@ -41,7 +41,7 @@ _GATHER_SECONDS = 0.005
 """The minimum time between two deliveries of changes. Changes in between are delivered together."""
 
 _HELD_SECONDS = 0.05
-"""The maximum time for which a change is held back until it is on this node's disk."""
+"""The longest time for which a change is withheld from clients while it is not yet on this node's disk."""
 
 _OLDER = (
     "pve-cluster on this node is older than the program that uses it and does not support this request; "
@@ -84,7 +84,8 @@ class Server:
         self._mark = driver.root
         self._loop = asyncio.get_running_loop()
         self._held: asyncio.TimerHandle | None = None
-        """The timer for the queued changes: first for gathering them, then for the disk."""
+        """The timer that delays the queued changes: first to gather more of them, then to wait for the
+        disk."""
         self._gathered = False
         self._told_at = float("-inf")
         """The loop's time of the last delivery."""
@@ -140,7 +141,7 @@ class Server:
                 self._tell_holders()
             case Published(node, key, value, ttl):
                 if key == RUNNING and node == self._driver.node:
-                    self.refresh()  # a node that was off may have left the list
+                    self.refresh()  # an offline node may have been removed from corosync.conf
                 self._broadcast(stream.Value(node, key, value, ttl))
 
     def _tell_holders(self) -> None:
@@ -160,8 +161,9 @@ class Server:
     def _hold(self, message: stream.Changes) -> None:
         """Queue a change for the clients until it is on this node's disk.
 
-        Shortly after a delivery, changes are gathered first: clients that wake up compete with the next
-        writes for the same processors. The client that requested the change gets it with the answer.
+        Shortly after a delivery, further changes are gathered into one delivery, because the clients that it
+        wakes compete with the next writes for CPU time. The client that requested the change gets it with the
+        answer.
         """
         for client, data in self._framed(message):
             client.queued.append(data)
@@ -314,7 +316,7 @@ def _size(message: stream.Changes) -> int:
 
 
 def _public(message: stream.ServerMessage, node: str) -> stream.ServerMessage:
-    """Returns the message without what only root of ``node`` may see."""
+    """Returns the message without the files and directories that pveproxy on ``node`` must not read."""
     match message:
         case stream.Changes(version, mark, changes):
             return stream.Changes(version, mark, tuple(c for c in changes if not is_hidden(c.path, node)))

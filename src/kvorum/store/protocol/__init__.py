@@ -8,7 +8,7 @@ no random numbers, so it is tested by simulation. A replica holds these parts:
   applies them to the tree.
 - ``Requests`` are the changes of this node that are not answered yet.
 - ``Claims`` asks for leases.
-- ``Withdrawal`` leaves the group while this node would hold up the others.
+- ``Withdrawal`` leaves the group while this node would delay the others.
 
 All of them use ``MemberState``, whose ``Outbox`` collects the effects.
 """

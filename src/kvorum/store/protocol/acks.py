@@ -1,9 +1,9 @@
-"""Tracks which members wait for an acknowledgement from this one, and how each gets it.
+"""Tracks which members wait for an acknowledgement from this member, and how to send it to each.
 
 An acknowledgement says that this member has everything up to a sequence number of the view on disk. It goes
 to a waiting member as a datagram, or to the whole group by multicast. A member that asks for an
 acknowledgement which was already sent gets it again by multicast: the datagram was lost. A member that asks
-while the disk is still at work just waits.
+before the data is on disk just keeps waiting.
 
 An acknowledgement stays true, so one that arrives late or twice does no harm. Pure.
 """

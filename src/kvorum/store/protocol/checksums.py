@@ -2,7 +2,7 @@
 
 The root is the sum of all entries' checksums, so the cost of an update does not grow with the tree. It
 detects mistakes and lost writes. It does not protect against forgery: whoever can send to the group can write
-in any case. The checksum is a shortened SHA-256, since processors have instructions for it.
+in any case. The checksum is a shortened SHA-256, because processors accelerate SHA-256.
 
 Members compare checksums in their first message (``wire.GREETING``), so another algorithm needs a field of
 its own beside this one.

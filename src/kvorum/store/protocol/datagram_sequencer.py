@@ -20,7 +20,7 @@ from kvorum.store.protocol.sequencer import Sequencer
 
 
 class DatagramSequencer(Sequencer):
-    """A ``Sequencer`` that uses datagrams where they arrive."""
+    """A ``Sequencer`` that uses datagrams for the members that they reach, and multicast otherwise."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""The replicated history as one member has it: the tree, its version, and the requests that made it.
+"""One member's copy of the replicated state: the tree, its version, and which requests were applied.
 
 Members that apply the same changes in the same order have equal entries, which ``root`` lets them check.
 Pure.
@@ -45,7 +45,7 @@ class Refused(msgspec.Struct, frozen=True):
 
     text: str
     errno: int
-    """The error of a file system for it."""
+    """The errno that the file system returns for this conflict."""
 
 
 class Entries:

@@ -61,7 +61,7 @@ class DiskSynced(msgspec.Struct, frozen=True):
 
 
 class DiskRefused(msgspec.Struct, frozen=True):
-    """The disk takes no writes; ``reason`` is a sentence. They are retried until ``DiskSynced``."""
+    """The disk refuses writes, for the given ``reason``. The writes are retried until ``DiskSynced``."""
 
     reason: str
 
@@ -69,7 +69,8 @@ class DiskRefused(msgspec.Struct, frozen=True):
 class Clock(msgspec.Struct, frozen=True):
     """The time, in seconds of a clock that never goes back and runs on while this process is frozen.
 
-    Sent at least twice a second, and before any other event when the last time is older than that.
+    Sent at least twice a second. If the last ``Clock`` is older than half a second, a new one precedes any
+    other event.
     """
 
     now: float
@@ -88,7 +89,7 @@ class Request(msgspec.Struct, frozen=True):
 
     @property
     def size(self) -> int:
-        """The bytes of the contents that it writes."""
+        """The total size in bytes of the contents that the request writes."""
         return sum(len(one.data) for one in self.operations if isinstance(one, Write))
 
 
@@ -99,7 +100,7 @@ class Cancel(msgspec.Struct, frozen=True):
 
 
 class RequestOverdue(msgspec.Struct, frozen=True):
-    """A request has waited for long, so datagrams may be lost. Repeated until it is answered."""
+    """A request is overdue, so a datagram may have been lost. Repeats until the request is answered."""
 
 
 class Claim(msgspec.Struct, frozen=True):
@@ -205,7 +206,7 @@ class Answer(msgspec.Struct, frozen=True):
     version: int = 0
     text: str = ""
     errno: int = 0
-    """For a conflict: the error of a file system for it."""
+    """For a conflict, the errno that the file system returns."""
 
 
 class Changed(msgspec.Struct, frozen=True):
@@ -267,7 +268,7 @@ class Leave(msgspec.Struct, frozen=True):
 
 
 class Withdraw(msgspec.Struct, frozen=True):
-    """Leave the group until ``Rejoin``; ``reason`` is a sentence. Report none of its events meanwhile."""
+    """Leave the group until ``Rejoin``, and pass on none of its events meanwhile. ``reason`` says why."""
 
     reason: str
 

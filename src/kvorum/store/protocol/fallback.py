@@ -17,7 +17,7 @@ FALLBACK_MAX = 1024
 
 
 class MulticastFallback:
-    """The way to reach each member of one view."""
+    """Tracks for each member of one view whether it gets datagrams or multicast."""
 
     def __init__(self, reached: Iterable[int] = ()) -> None:
         """``reached`` are the members that have a datagram transport."""

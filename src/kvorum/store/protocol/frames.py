@@ -13,7 +13,8 @@ from __future__ import annotations
 import zlib
 
 FRAME_BYTES = 256 * 1024
-"""Corosync takes at most 1 MiB in a message. Smaller frames let other senders in between."""
+"""The maximum payload of a frame. Corosync accepts at most 1 MiB per message, and smaller frames let other
+senders' messages through in between."""
 MESSAGE_BYTES = 160 << 20
 """A larger message is invalid: the store itself holds at most 128 MiB."""
 

@@ -7,12 +7,12 @@ within ``MARGIN_SECONDS``.
   has confirmed it.
 - Another node that wants the lease waits for its whole duration and a margin after the last renewal that it
   received. It received each renewal after the owner sent it, so this wait ends later than the lease.
-- The group's total order alone decides between two claims: each names the grant that it follows, and a grant
-  can be followed only once.
+- The group's total order alone decides between two claims: each claim names the previous grant, and only the
+  first claim that names a grant succeeds.
 
 A new view adopts the leader's leases, since all members of the newest view have received every grant made in
-it. If no member remembers (all restarted, or an administrator adopted a history), nothing is granted until
-the longest possible forgotten lease has expired. Pure.
+it. If no member remembers the leases (all restarted, or an administrator adopted a history), nothing is
+granted until the longest possible forgotten lease has expired. Pure.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ MARGIN_SECONDS = 1.0
 """Allows for clock drift, and for ``Clock`` events that come only twice a second."""
 SECONDS_MAX = LEASE_SECONDS_MAX
 LEASES_MAX = 1024
-"""The number of leases that are kept. An expired lease is kept until another one follows it."""
+"""The maximum number of leases. An expired lease is kept until a new grant replaces it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +54,7 @@ class Leases:
 
     @property
     def leases(self) -> tuple[Lease, ...]:
-        """All leases, including expired ones that no other has followed."""
+        """All leases, including expired ones that no new grant has replaced."""
         return tuple(self._leases.values())
 
     def clock(self, now: float) -> None:
@@ -84,7 +84,10 @@ class Leases:
         return held.number
 
     def take(self, hold: Hold) -> bool:
-        """Apply a claim in the group's total order; returns whether it succeeded. 0 seconds release it."""
+        """Apply a claim in the group's total order; returns whether it succeeded.
+
+        A claim for 0 seconds releases the lease.
+        """
         held = self._leases.get(hold.name)
         if hold.follows != (held.number if held else 0):
             return False
@@ -103,7 +106,7 @@ class Leases:
 
     @property
     def forgotten_for(self) -> float:
-        """The seconds for which leases may still run that no member remembers."""
+        """The seconds until every lease that no member remembers must have expired."""
         return max(0.0, self._remembers_from - self._now)
 
     def adopt(self, leases: Iterable[Lease], count: int, forgotten_for: float) -> None:
@@ -114,5 +117,5 @@ class Leases:
         self._remembers_from = self._now + forgotten_for
 
     def forget(self) -> None:
-        """Start the wait for forgotten leases again: some may run that no member knows of."""
+        """Restart the wait for forgotten leases, because leases that no member knows may still be valid."""
         self._remembers_from = self._now + self._seconds_max + MARGIN_SECONDS

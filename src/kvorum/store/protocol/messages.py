@@ -35,11 +35,11 @@ class Ballot(msgspec.Struct, frozen=True, array_like=True):
     settled: bool = False
     """Whether the QDevice's vote has been here for so long that no other partition can still count on it."""
     adopt: bool = False
-    """Whether an administrator decided that this partition's history is the valid one."""
+    """Whether an administrator declared this partition's history the valid one (``pvecm adopt``)."""
 
 
 class Origin(msgspec.Struct, frozen=True, array_like=True):
-    """The requests of one daemon process that were applied: all up to ``seq``, except those in ``failed``."""
+    """The applied requests of one daemon process: all up to ``seq``, except those in ``failed``."""
 
     seq: int
     version: int
@@ -64,7 +64,7 @@ class Lease(msgspec.Struct, frozen=True, array_like=True):
     owner: str
     seconds: float
     number: int
-    """Counts all grants in the cluster."""
+    """The grant's serial number among all grants in the cluster."""
 
 
 class State(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -87,7 +87,7 @@ class State(msgspec.Struct, frozen=True, array_like=True, tag=1):
     leases: tuple[Lease, ...] = ()
     lease_count: int = 0
     forgotten_for: float = 0.0
-    """The seconds for which leases may still run that the sender does not remember."""
+    """The seconds until every lease that the sender does not remember must have expired."""
     reach: bytes = b""
     """The sender's address and key for datagrams; empty when it has no datagram transport."""
     speaks: tuple[int, int] = (3, 3)
@@ -103,7 +103,7 @@ class Votes(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class Index(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """The checksums by path of a member whose tree differs from the leader's."""
+    """The checksum of each path, sent by a member whose tree differs from the leader's."""
 
     tag: Tag
     entries: dict[str, bytes]
@@ -163,7 +163,8 @@ class Propose(msgspec.Struct, frozen=True, array_like=True, tag=9):
 
     changes: tuple[Change, ...]
     after: int = 0
-    """The last request of the sender's previous message in this view, or 0 for its first message."""
+    """The ``seq`` of the last request in the sender's previous message of this view, or 0 if there is
+    none."""
 
     @property
     def view(self) -> int:
@@ -210,7 +211,7 @@ class Append(msgspec.Struct, frozen=True, array_like=True, tag=13):
 
 
 class Resend(msgspec.Struct, frozen=True, array_like=True, tag=14):
-    """Asks the sequencer to repeat what follows ``place``, which is all that the sender has received."""
+    """Asks the sequencer to resend everything after ``place``, the last number that the sender has."""
 
     view: int
     place: int

@@ -72,7 +72,7 @@ class Replica:
         self._replication: Replication | None = None
         """The changes of the current view, if it may write."""
         self._refusing = False
-        """Whether new requests are refused at once, since there is no quorum for some time."""
+        """Whether new requests are refused at once, because the store has been read-only for too long."""
 
     @property
     def tree(self) -> Tree:
@@ -118,7 +118,7 @@ class Replica:
         return self._outbox.effects
 
     def _happened(self, event: Event) -> None:
-        match event:  # the frequent first, and without positions: each case before the right one costs time
+        match event:  # frequent cases first, without positional patterns: each failed case costs time
             case DatagramReceived():
                 self._on_datagram(event.sender, event.frame)
             case DiskSynced():
@@ -150,7 +150,7 @@ class Replica:
     # Views
 
     def _begin_view(self, members: frozenset[int], reach: dict[int, bytes]) -> None:
-        """Carry out changes in a new view. All members have the history and the view on disk."""
+        """Start replicating in a new view, once all members have the history and the view on disk."""
         self._refusing = False
         self._replication = Replication(self._state, self._requests, members, reach)
         self._requests.resume(self._state.entries.origins.get(self._requests.origin), self.version)

@@ -34,7 +34,7 @@ class Replication:
         )
 
     def send_requests(self) -> None:
-        """Send the waiting requests, many in one message if the last ones are still on their way."""
+        """Send the waiting requests. Those that queued up behind earlier messages share one message."""
         for flight in self._requests.take(self.sequencer.view):
             self.sequencer.propose(flight)
 

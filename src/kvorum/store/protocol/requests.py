@@ -21,8 +21,8 @@ _FAILED = 1024
 BATCH_CHANGES = 64
 BATCH_BYTES = 192 * 1024
 FLYING_MAX = 2
-"""The number of this node's messages that may be missing on some member's disk at once. Later requests wait
-and share the next message."""
+"""The maximum number of this node's messages that are in flight, that is, not yet on every member's disk.
+Later requests wait and share the next message."""
 
 LOST_TEXT = (
     "the cluster changed while the change was being sent, so it may have taken effect; check this before "
@@ -45,7 +45,7 @@ class _Pending:
     refusal: str = ""
     """Why the request was refused. The change that it conflicts with must be on disk at all members, too."""
     errno: int = errno.EEXIST
-    """The error of a file system for the refusal."""
+    """The errno that the file system returns for the refusal."""
 
 
 @dataclass(slots=True)
@@ -118,7 +118,7 @@ class Requests:
     def refused(self, seq: int, text: str, number: int, place: int) -> None:
         """Note that a request was refused at the sequence number ``place``, because of a conflict.
 
-        ``number`` is the errno of a file system for it.
+        ``number`` is the errno that the file system returns for the conflict.
         """
         if (pending := self._pending.get(seq)) is not None:
             pending.place, pending.refusal, pending.errno = place, text, number
@@ -155,7 +155,7 @@ class Requests:
 
     @property
     def unjudged(self) -> list[Flight]:
-        """The messages that the sequencer has not returned yet."""
+        """The messages that have not come back from the sequencer with a sequence number yet."""
         return [flight for flight in self._flying if flight.place is None]
 
     def cancel(self, request_id: int) -> list[Answer]:

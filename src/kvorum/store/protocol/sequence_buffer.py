@@ -38,9 +38,9 @@ class SequenceBuffer:
         self._early: dict[int, Append] = {}
         self._numbered = 0
         self._admitted = dict.fromkeys(members, 0)
-        """Member to its last request that has a number."""
+        """Maps each member to the ``seq`` of its last request that the sequencer has numbered."""
         self._waiting: dict[int, dict[int, Propose]] = {member: {} for member in members}
-        """Member to its messages that arrived too early, by the request that must come before."""
+        """Maps each member to its messages that arrived out of order, keyed by their ``after``."""
         self._kept: dict[int, deque[Kept]] = {member: deque(maxlen=FLYING_MAX) for member in members}
 
     # For the sequencer

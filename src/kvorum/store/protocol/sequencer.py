@@ -20,7 +20,7 @@ from kvorum.store.protocol.requests import Flight, Requests
 
 
 class Sequencer:
-    """The sequence of one view, as one member takes part in it."""
+    """One member's part in ordering the changes of one view."""
 
     def __init__(
         self,
@@ -34,7 +34,7 @@ class Sequencer:
         self.view = state.view.number
         self.members = members
         self.first = min(members)
-        """The sequencer."""
+        """The node id of the sequencer."""
         self.place = 0
         """The number of the last message that this member has applied; 0 is the beginning of the view."""
         self._outbox = state.outbox
@@ -44,7 +44,8 @@ class Sequencer:
         """Member to the highest number that it has acknowledged, as far as this node needs to know. It is -1
         until the member's first acknowledgement in this view."""
         self._awaited: int | None = 0
-        """The number that this member has to acknowledge, if another one waits for it."""
+        """The sequence number that this member must acknowledge, or ``None`` if no other member waits for
+        one."""
 
     def propose(self, flight: Flight) -> None:
         """Send this member's changes to the sequencer."""
@@ -104,10 +105,10 @@ class Sequencer:
     # Lost messages
 
     def repeat_lost(self, requests: Requests) -> None:
-        """Repeat what may have been lost. Corosync loses nothing."""
+        """Resend messages that may have been lost. Does nothing here, because Corosync loses none."""
 
     def _on_ack_request(self, member: int, place: int) -> None:
-        """Acknowledge ``place`` once more, if only by datagram before."""
+        """Acknowledge ``place`` again by multicast. Only ``DatagramSequencer`` needs this."""
 
     def _on_resend(self, member: int, place: int) -> None:
-        """Repeat the messages after ``place`` that were only sent by datagram."""
+        """Resend the messages after ``place`` by multicast. Only ``DatagramSequencer`` needs this."""

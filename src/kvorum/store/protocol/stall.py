@@ -1,8 +1,9 @@
 """Detects that this process was frozen, or that its disk is slow, from ``Clock`` events.
 
-A pause matters because a frozen member may still believe in a majority that has gone on without it. A
-QDevice's vote also only counts after the time that other nodes need to notice its loss. So a pause of more
-than ``PAUSE_SECONDS`` counts as a loss of quorum. A slow disk matters because all members wait for it.
+A pause matters because a frozen member may still believe that it has quorum while the others have continued
+without it. The settling time of a QDevice's vote also assumes that nodes notice the loss of that vote in
+time. So a pause of more than ``PAUSE_SECONDS`` counts as a loss of quorum. A slow disk matters because all
+members wait for it.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ class StallDetector:
         self._unsynced.append(_Handed(serial, self._now, limit))
 
     def completes(self, place: int) -> bool:
-        """Note that the last record completes ``place``; returns whether the disk has written it already."""
+        """Note that the newest record is the last one for ``place``; returns whether it is on disk."""
         if self._unsynced:
             self._unsynced[-1].place = place
         return not self._unsynced
@@ -69,7 +70,7 @@ class StallDetector:
         return 0.0 if before is None else now - before
 
     def late(self) -> float:
-        """Returns the seconds for which a record has waited for the disk beyond its limit, else 0."""
+        """Returns the seconds that the oldest overdue record has waited for the disk, or 0 without one."""
         if self._now is None:
             return 0.0
         for handed in self._unsynced:

@@ -136,9 +136,9 @@ class ViewChange:
         self._start_round(ViewChangeRound(Tag(ring, tuple(sorted(members)), 0), ids))
 
     def write_together(self) -> None:
-        """Write to disk that the members of a writable view are together now.
+        """Record on disk that the members of the writable view are together now.
 
-        A node that starts alone later shows it.
+        A node that later starts alone shows this time as "last seen together".
         """
         if self.phase is not Phase.ACTIVE or len(self._round.ids) == 1:
             return
@@ -301,12 +301,13 @@ class ViewChange:
     def speaks_unknown(self, member: int, version: int) -> None:
         """Note that a member's message has a version of the protocol that this node does not speak.
 
-        It is from an earlier ring, whose members all spoke that version, or from an incompatible package.
+        The message is either from an earlier ring, whose members all spoke that version, or from an
+        incompatible package.
         """
         self._round.unknown[member] = version
 
     def name_missing(self) -> None:
-        """Turn read-only if the members are still comparing their states, and say who does not answer."""
+        """Turn read-only if the view change is still running, and name the members that don't answer."""
         if self._outbox.status.changing:
             gathering = self.phase is Phase.GATHERING
             missing = self._round.waiting_for(self._state.view.members, states=gathering)

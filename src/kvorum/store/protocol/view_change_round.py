@@ -1,7 +1,7 @@
 """The state of one view change: which members have sent their states, who leads, and who is ready.
 
-This is the bookkeeping of ``view_change``, which decides what follows. It ignores messages with another tag.
-Pure.
+``view_change`` makes the decisions and ignores messages with another tag; this module only does the
+bookkeeping. Pure.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class ViewChangeRound:
     fetched: transfer.Fetched | None = None
     """The part of the leader's difference that has arrived, while this member fetches it."""
     ready_at: int | None = None
-    """The record that must be on disk before this member is ready."""
+    """The serial of the record that must be on disk before this member is ready."""
     unknown: dict[int, int] = field(default_factory=dict)
     """Member to the protocol version of its messages, if this member does not speak it."""
     _sending: dict[int, Iterator[messages.Piece]] = field(default_factory=dict)
@@ -93,8 +93,8 @@ class ViewChangeRound:
     def waiting_for(self, names: Mapping[int, str], *, states: bool) -> str:
         """Returns the sentence for a view change that takes too long, or "" if no member is missing.
 
-        ``names`` maps node ids to names, as far as they are known. ``states`` says whether states are
-        missing, or else ``Ready`` messages.
+        ``names`` maps node ids to names, as far as they are known. ``states`` is true while ``State``
+        messages are awaited, and false while ``Ready`` messages are.
         """
         there = self.states.keys() if states else self.ready
         missing = sorted(self.ids - set(there))

@@ -7,13 +7,14 @@ A partition P with a majority of all votes may write if one of these holds:
 3. P knows a view, and has every member of the newest one.
 
 This prevents two diverging histories, because a view is on disk at every member before the first write in it
-is acknowledged. By (2) two writable partitions share a member, by (3) P has a member of the other one, by (1)
-no other partition had a majority since. Quorum alone is not enough. With two nodes and a QDevice, node A can
-go on alone and die; then B starts alone with the QDevice's vote and knows nothing of A's writes.
+is acknowledged. Under (1), no other partition has had a majority since that view. Under (2) and (3), P shares
+a member with any other partition that has written since. Quorum alone is not enough. With two nodes and a
+QDevice, node A can go on alone and die; then B starts alone with the QDevice's vote and knows nothing of A's
+writes.
 
 The leading history is the one whose last entry was made in the newest view, and of these the longest (as in
-Raft, Ongaro 2014, 5.4.1). Each view begins with an empty entry, so it always wins against histories that
-ended in an earlier view.
+Raft, Ongaro 2014, 5.4.1). Each view begins with an empty entry, so its history always wins against histories
+that ended in an earlier view.
 """
 
 from __future__ import annotations
@@ -36,17 +37,17 @@ class Count:
 
     @property
     def quorate(self) -> bool:
-        """Whether it has a majority, including the QDevice's votes if this partition has them."""
+        """Whether the partition has a majority, counting the QDevice's votes if it holds them."""
         return 2 * (self.members + self.qdevice) > self.expected
 
     @property
     def majority_of_members(self) -> bool:
-        """Whether it has a majority without the QDevice."""
+        """Whether the partition has a majority without the QDevice."""
         return 2 * self.members > self.expected
 
     @property
     def firm(self) -> bool:
-        """Whether it has a majority that no other partition can claim at the same time."""
+        """Whether the partition has a majority that no other partition can claim at the same time."""
         return self.majority_of_members or (self.quorate and self.settled)
 
 
@@ -88,7 +89,7 @@ def leader(states: Mapping[int, State]) -> int:
 
 
 def foreign(states: Mapping[int, State], ballots: Mapping[int, Ballot]) -> dict[int, str]:
-    """Returns the members that have another cluster's configuration: node id to a sentence.
+    """Returns the members that have another cluster's configuration, as node id to error message.
 
     The configuration with the most votes is kept; on a tie, that with the lowest node id. A history counts
     only once it has an entry: a view without entries may have been formed a second time elsewhere.

@@ -1,15 +1,15 @@
 """The protocol versions that a member speaks, and the one that it uses now.
 
-During an upgrade, members with two packages are in one cluster, and all of them write. Each member sends the
-oldest and the newest version that it speaks in its ``State``. A view uses the newest version that all its
-members have in common. So a cluster changes to a new version when its last member has it, and back when a
-member no longer has it.
+During an upgrade, a cluster has members with different package versions, and all of them write. Each member
+sends the oldest and the newest version that it speaks in its ``State``. A view uses the newest version that
+all its members have in common. So a cluster changes to a new version when its last member has it, and back
+when a member no longer has it.
 
 Messages that are sent before this version is known (``_BEFORE``) have the format of version 3 in every
 package.
 
-To introduce a version, add its format to ``FORMATS``. Remove the oldest version when no supported upgrade
-starts from a package that speaks nothing newer.
+To introduce a version, add its format to ``FORMATS``. Remove the oldest version once every package from which
+an upgrade is supported speaks a newer one.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class Wire:
     """Encodes and decodes the messages of one member."""
 
     def __init__(self, package: str = "", formats: Mapping[int, Format] = FORMATS) -> None:
-        """``package`` is the version of this node's package. Other nodes show it when it is too old."""
+        """``package`` is this node's package version. Other nodes show it if it is too old."""
         self.package = package
         self.speaks = min(formats), max(formats)
         self._formats = {GREETING: _GREETING_FORMAT, **formats}

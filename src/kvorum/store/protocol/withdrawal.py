@@ -1,7 +1,7 @@
-"""Takes a member out of the group while it would hold up the others, and back in.
+"""Takes a member out of the group while it would delay the others, and rejoins afterwards.
 
-That is when its process stood still, when its disk is slow or takes no writes, and when its address for
-datagrams has changed: members exchange their addresses only when the group's membership changes.
+A member withdraws when its process was frozen, or when its disk is slow or refuses writes. It also leaves and
+rejoins when its datagram address changes, because members exchange addresses only at a membership change.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ class Withdrawal:
         self.withdrawn = False
 
     def clock(self, now: float, date: float) -> None:
-        """Take a ``Clock`` event. Leave if this process stood still, or if the disk is slow."""
+        """Handle a ``Clock`` event. Leave the group if this process was frozen or the disk is slow."""
         pause = self._state.stalls.pause(now)
         late = self._state.stalls.late()
         self._state.date = date

@@ -1,1 +1,1 @@
-"""Makes the store faster or smaller. It works the same without each of these modules."""
+"""Optional optimisations of the store's speed and memory. The store behaves the same without them."""

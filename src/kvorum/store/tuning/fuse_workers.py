@@ -1,7 +1,8 @@
 """Runs pyfuse3's workers in callbacks, not as tasks. The event loop spends 13 to 20 % less time on a request.
 
-A task that waits for /dev/fuse needs one more turn of the event loop after a request was seen, another one to
-pass on a lock, and a change of epoll for each. On a busy node, this costs more than the request itself.
+A task that waits for /dev/fuse needs one extra iteration of the event loop after a request arrives, another
+to hand over a lock, and an epoll update for each request. On a busy node, this costs more than the request
+itself.
 
 Here, a worker is a coroutine. It is resumed by the callback for a new request, or by the future that it
 awaits. So exactly one request is read for each that epoll reports. Reading /dev/fuse without a request would
@@ -33,7 +34,7 @@ _Worker = Coroutine[Any, None, None]
 
 @dataclass(frozen=True, slots=True)
 class _Name:
-    """pyfuse3 logs the name of the current task."""
+    """A stand-in for the current task, whose name pyfuse3 logs."""
 
     name: str = "store-fuse"
 

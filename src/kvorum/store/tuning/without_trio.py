@@ -1,4 +1,4 @@
-"""Leaves trio out of the store's daemon, which saves 6.7 MiB: a quarter of its private memory."""
+"""Keeps trio from being imported, which saves 6.7 MiB: a quarter of the daemon's private memory."""
 
 from __future__ import annotations
 
