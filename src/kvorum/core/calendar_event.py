@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 MAX_LENGTH = 128
 YEARS_AHEAD = 30
-"""The years that ``next_after`` searches. 29 February falls on every weekday within 28 years."""
+"""The number of years that ``next_after`` searches. 29 February falls on every weekday within 28 years."""
 
 _WEEKDAYS = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 _WORDS = {

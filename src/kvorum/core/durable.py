@@ -11,7 +11,8 @@ import os
 from pathlib import Path
 
 DRAFT = ".new"
-"""The suffix of a draft. After a power failure, a draft that is left beside its file can be removed."""
+"""The suffix of the temporary file that ``write`` renames into place. One left by a power failure can be
+removed."""
 
 
 def write(path: Path, data: bytes, mode: int = 0o600) -> None:

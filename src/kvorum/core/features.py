@@ -1,7 +1,7 @@
 """The formats and protocols that each node supports, so that nodes of two versions work in one cluster. Pure.
 
 If you add a format or protocol that an older version can't read, add a ``Feature`` to ``FEATURES`` and check
-it before the first use. ``kvorum.store.node_versions`` reads the answer from the store::
+it before the first use. ``kvorum.store.node_versions`` reads the nodes' features from the store::
 
     versions = node_versions(store)
     if not versions.all_have(HIGH_AVAILABILITY):
@@ -32,7 +32,7 @@ class Feature:
     name: str
     """The name that nodes publish. Never reuse it for something else."""
     title: str
-    """The subject of sentences about it, such as ``High availability``."""
+    """The feature's name in error messages, such as ``High availability``."""
     since: str
     """The first version that supports it, such as ``0.2``."""
 
@@ -54,7 +54,7 @@ FEATURES: tuple[Feature, ...] = (
 
 @dataclass(frozen=True, slots=True)
 class Advertised:
-    """The version and features that a node has published. They are in its record and in the note about it."""
+    """The version and features of a node, as in its published record and in its version.json."""
 
     version: str = ""
     """Empty if the node has published nothing."""
@@ -119,7 +119,10 @@ def own(version: str) -> Advertised:
 
 
 def note_path(node: str) -> str:
-    """Returns the path in the store for a node's note. It is removed with the node's folder."""
+    """Returns the store path of a node's note: the file that saves its version and features.
+
+    The note is removed with the node's folder.
+    """
     return f"nodes/{node}/version.json"
 
 
@@ -129,7 +132,7 @@ def note(told: Advertised) -> str:
 
 
 def noted(text: str) -> Advertised:
-    """Returns the content of a note, without version and features if it can't be read."""
+    """Parses a node's version.json. Returns an empty ``Advertised`` if the text is invalid."""
     try:
         fields = json.loads(text)
         features = fields.get("features")
@@ -139,7 +142,7 @@ def noted(text: str) -> Advertised:
 
 
 def keeper(told: Mapping[str, Advertised]) -> str | None:
-    """Returns the online node that writes the notes: the first by name whose version supports them."""
+    """Returns the online node that writes the version.json files: the first by name that supports them."""
     return min((node for node, one in told.items() if one.features is not None), default=None)
 
 

@@ -1,7 +1,7 @@
 """Loads the public names of a package from its modules when they are first used.
 
-So a command or a daemon that needs few of them starts quickly, and with less memory. The package repeats the
-imports below ``if TYPE_CHECKING:``, for type checkers and editors.
+This makes a command or daemon that needs few of the names start faster and use less memory. The package
+repeats the imports under ``if TYPE_CHECKING:``, for type checkers and editors.
 """
 
 from __future__ import annotations
@@ -13,7 +13,8 @@ from importlib import import_module
 def first_use(package: str, names: Mapping[str, str]) -> Callable[[str], object]:
     """Returns the ``__getattr__`` of a package.
 
-    ``names`` has the public names by module, separated by spaces. ``public=own`` renames one.
+    ``names`` maps each module to its public names, separated by spaces. ``public=own`` exports the module's
+    ``own`` under the name ``public``.
     """
     homes = {
         public: (module, own or public)

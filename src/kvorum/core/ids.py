@@ -98,7 +98,7 @@ class Upid:
     def parse(cls, text: str) -> Upid:
         """Parse the nine fields, which are separated by colons.
 
-        Raises ``ValueError`` if the text is no UPID.
+        Raises ``ValueError`` if the text is not a UPID.
         """
         match = _UPID.fullmatch(text)
         if not match:
@@ -122,7 +122,7 @@ class Upid:
 
 
 def _escape(text: str) -> str:
-    """Escape the characters that are not allowed in a UPID, a file name or a line, as bytes of UTF-8."""
+    """Hex-escape the UTF-8 bytes of characters that are not allowed in a UPID, a file name or a line."""
     return "".join(
         c if c not in ":/\\" and c.isprintable() and not c.isspace() else _hex(c.encode()) for c in text
     )

@@ -11,9 +11,9 @@ Typical use, with ``Recovery`` for interrupted operations::
         await make_volume(name)
         await asyncio.to_thread(intent.remove)  # the volume is complete
 
-If the block ends before ``remove``, the record stays, and ``remove_copy`` gets it. This function must be
+If the block ends before ``remove``, the record stays, and ``remove_copy`` gets it. ``remove_copy`` must be
 idempotent, because it may be interrupted too. A later version must be able to read the records of this one.
-So only add fields with defaults to their types.
+So change a record's type only by adding fields with defaults.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class Intent(Generic[T]):
     def read(self) -> T | None:
         """Returns the record, or ``None`` if there is none. Raises ``Unreadable``."""
         try:
-            # json accepts lone surrogates, which stand for bytes that are no UTF-8; msgspec.json does not.
+            # json accepts lone surrogates, which stand for invalid UTF-8 bytes; msgspec.json does not.
             return msgspec.convert(json.loads(self.path.read_bytes()), self._kind, str_keys=True)
         except FileNotFoundError:
             return None
@@ -102,8 +102,8 @@ def read_all(
 class IntentLog(Generic[T]):
     """The records of one kind of operation, in a directory of their own.
 
-    Only one daemon may use the directory, because it removes incomplete drafts of records. The operations of
-    such drafts were never started.
+    Only one daemon may use the directory, because the constructor removes half-written records. The
+    operations of such records were never started.
     """
 
     def __init__(self, directory: Path, kind: type[T]) -> None:
@@ -129,7 +129,7 @@ class IntentLog(Generic[T]):
     def end(self, intent: Intent[T]) -> None:
         """Note that the operation no longer runs. If its record still exists, it is unfinished.
 
-        Another thread than the event loop's may only call this while there is no record.
+        A thread other than the event loop's may call this only while the intent has no record.
         """
         self._under_way.pop(intent.path, None)
         if intent.record is not None:

@@ -22,7 +22,7 @@ def log_to_stderr(level: int = logging.INFO) -> None:
 
 
 class JournalFormatter(logging.Formatter):
-    """Puts the level before each line as sd-daemon(3) describes, and names the logger of other software."""
+    """Prefixes each line with its priority (sd-daemon(3)), and adds the logger's name for libraries."""
 
     def format(self, record: logging.LogRecord) -> str:
         """Returns the lines of a record."""

@@ -27,7 +27,7 @@ class OptionsFile:
 
     @classmethod
     def parse(cls, text: str) -> OptionsFile:
-        """Parse a file's text. A line that is no option is kept and ignored; ``problems`` reports it."""
+        """Parse a file's text. A line that is not an option is kept and ignored; ``problems`` reports it."""
         found = lines(plain_text.with_newlines(text))
         count = next((n for n, line in enumerate(found) if not _is_comment(line)), len(found))
         return cls(tuple(found[:count]), tuple(found[count:]))
@@ -50,7 +50,7 @@ class OptionsFile:
 
     @property
     def problems(self) -> tuple[Problem, ...]:
-        """The lines that are no options, and repeated keys."""
+        """The problems in the file: lines that are not options, and repeated keys."""
         found, known = [], dict[str, int]()
         for number, line in enumerate(self.body, len(self.head) + 1):
             key, _ = _option(line)
@@ -110,7 +110,7 @@ class OptionsFile:
 
 
 def _option(line: str) -> tuple[str, str]:
-    """Returns the key and value of a line, or two empty strings if it is no option."""
+    """Returns the key and value of a line, or two empty strings if it is not an option."""
     key, colon, value = stripped(line).partition(":")
     return (stripped(key), stripped(value)) if colon and not key.startswith("#") else ("", "")
 

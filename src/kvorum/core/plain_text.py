@@ -22,8 +22,8 @@ _UTF16 = {
     "\ufeff\u2063\u2063": (codecs.BOM_UTF16_LE, "utf-16-le"),
     "\ufeff\u2064\u2064": (codecs.BOM_UTF16_BE, "utf-16-be"),
 }
-"""The first characters of a decoded UTF-16 file: its mark, followed by zero-width characters
-for ``encode``."""
+"""Maps the prefix that ``decode`` gives a UTF-16 text to the file's byte-order mark and encoding. The prefix
+is U+FEFF and two zero-width characters, which tell ``encode`` the byte order."""
 
 _WIDTHLESS = (0xAD, 0x180E, *range(0x200B, 0x2010), *range(0x202A, 0x202F), *range(0x2060, 0x206A), 0xFEFF)
 """Zero-width characters: soft hyphen, blanks and joiners, direction marks and the byte-order mark."""
@@ -85,9 +85,9 @@ def lines(text: str) -> list[str]:
 
 
 def with_newlines(text: str) -> str:
-    """Returns the text with newlines if it has carriage returns alone, as old programs of the Mac write it.
+    """Converts CR line endings (classic Mac OS) to LF, if the text contains no LF.
 
-    Only for files that no other program reads: to ifupdown and Corosync, such a text is one line.
+    Use this only for files that no other program reads: ifupdown and Corosync read such a text as one line.
     """
     return text.replace("\r", "\n") if "\r" in text and "\n" not in text else text
 
@@ -109,12 +109,12 @@ def key_and_value(line: str) -> tuple[str, str]:
 
 
 def ending(line: str) -> str:
-    """Returns the line ending, for a new line beside this one: that of Windows or a newline."""
+    """Returns CRLF if ``line`` ends with it, else LF. Lines that are added next to it use this ending."""
     return "\r\n" if line.endswith("\r\n") else "\n"
 
 
 def _windows(data: bytes) -> str:
-    """Use Latin-1 for the five bytes that Windows-1252 does not define."""
+    """Decodes Windows-1252, using Latin-1 for the five bytes that it does not define."""
     return "".join(bytes([byte]).decode("cp1252", "replace").replace("\ufffd", chr(byte)) for byte in data)
 
 

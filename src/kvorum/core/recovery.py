@@ -19,7 +19,8 @@ log = logging.getLogger(__name__)
 
 RETRY_S = 60.0
 LEAST_PAUSE_S = 1.0
-"""Seconds between two attempts. An attempt may change the membership itself, which triggers the next one."""
+"""The minimum pause between two attempts, in seconds. An attempt may itself change the membership, which
+triggers the next attempt."""
 Finish = Callable[[], Awaitable[None]]
 
 
@@ -44,8 +45,9 @@ class Recovery:
     ) -> None:
         """Add a finisher. ``run`` calls it at the start, and again while ``left`` is set.
 
-        ``finish`` sets ``left`` itself if it has to be called again, and reports the reason once. It is only
-        called with quorum, unless ``alone_every_s`` is given. This is then the pause between two calls.
+        ``finish`` sets ``left`` itself if it has to be called again, and reports the reason once. By default,
+        it is only called with quorum. With ``alone_every_s``, it is also called without quorum, and that
+        value is the pause between two calls in seconds.
         """
         left.set()
         self._finishers.append(_Finisher(kind, finish, left, alone_every_s))

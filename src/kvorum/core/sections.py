@@ -33,7 +33,7 @@ _FLAGS = frozenset({
     "saferemove", "secure", "shared", "skip-cert-verification", "snapshot-as-volume-chain", "sparse",
     "stdexcludes", "strict", "tagged_only", "verify",
 })  # fmt: skip
-"""The options that are on if they stand without a value. Others are not set then."""
+"""The options that mean ``1`` when written without a value. Any other option without a value is unset."""
 
 Settings = Mapping[str, str | Sequence[str]]
 """New values of options. Several values are written as one line each."""
@@ -63,9 +63,9 @@ class Section:
     """The line where the section begins. A new section has a higher number than all others."""
     problems: tuple[Problem, ...] = field(default=(), compare=False)
     above: tuple[str, ...] = field(default=(), compare=False, repr=False)
-    """The comment directly above it. Like all lines here, its lines include their newlines."""
+    """The comment directly above the section. Like all lines here, its lines include their newlines."""
     body: tuple[str, ...] = field(default=(), compare=False, repr=False)
-    """The lines from the first one to the last option."""
+    """The lines from the section's header to its last option."""
     below: tuple[str, ...] = field(default=(), compare=False, repr=False)
     """The blank lines and comments between this section and the next one."""
 
@@ -220,7 +220,7 @@ def problems(text: str) -> tuple[Problem, ...]:
 
 
 def twice(section: Section, first: int) -> Problem:
-    """Returns the problem for a section whose name an earlier one has."""
+    """Returns the problem for a section that repeats the name of the section in line ``first``."""
     cause = f"'{visible(section.id)}' is defined twice; only the definition in line {first} takes effect"
     return Problem(section.line, cause)
 
@@ -248,7 +248,7 @@ def _section(line: int, above: Iterable[str], body: list[str], below: Iterable[s
 
 
 def _each(key: str, value: str | Sequence[str]) -> list[str]:
-    """Returns the values for a key. A line break in one would begin another option or section."""
+    """Returns a key's values as a list. Refuses line breaks, which would start a new option or section."""
     return [single_line(key, text) for text in ([value] if isinstance(value, str) else value)]
 
 

@@ -14,7 +14,7 @@ _HEAD_BYTES = 14
 
 
 class BadFrame(ValueError):
-    """The client sent something else than this protocol. The text describes it."""
+    """The client sent data that violates this protocol. The message describes the data."""
 
 
 @dataclass(frozen=True, slots=True)
