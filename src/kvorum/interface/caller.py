@@ -171,7 +171,7 @@ def _as_read(parameters: Parameters) -> Mapping[str, str]:
 
 
 def _check_names(values: Mapping[str, str]) -> None:
-    """Raise ``ParameterError`` for an invalid node, guest or storage name, below which nothing can exist."""
+    """Raise ``ParameterError`` if a path contains an invalid node name, VM id or storage name."""
     errors = {}
     for name, check in _NAMES.items():
         try:

@@ -39,8 +39,8 @@ class Parameters(BaseModel):
     """The parameters of a method, including those in its path. Unknown parameters are an error.
 
     A field has the name of its parameter. For names with dashes, use an alias:
-    ``Field(alias="target-node")``. Validators are built at a method's first call: pveproxy knows all methods
-    but calls few, which saves 7 MB.
+    ``Field(alias="target-node")``. Validators are built at a method's first call. This saves 7 MB in
+    pveproxy, which knows all methods but calls few.
     """
 
     model_config = ConfigDict(
@@ -69,7 +69,7 @@ Boolean = Annotated[bool, BeforeValidator(_boolean)]
 
 @dataclass(frozen=True, slots=True)
 class ForRoot:
-    """Marks a parameter for which only root in person, or another node, may give another value than 0."""
+    """Marks a parameter that only ``root@pam`` (not with a token) or another node may set to non-zero."""
 
 
 RootBoolean = Annotated[Boolean, ForRoot()]
@@ -172,7 +172,8 @@ class WebSocket(Protocol):
 
 
 Conversation = Callable[[WebSocket], Awaitable[None]]
-"""Returned by a method with ``websocket=True`` after its checks. The socket closes when it ends."""
+"""The function that a method with ``websocket=True`` returns after its checks. The socket closes when the
+function ends."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -281,13 +282,13 @@ class Method:
     summary: str
     commands: tuple[Command, ...] = field(default=())
     upload: bool = False
-    """Whether it takes a file. The body is then ``multipart/form-data`` with the fields
-    first, and is streamed."""
+    """Whether the method takes a file. The body is then ``multipart/form-data`` with the fields first, and is
+    streamed."""
     remembered: bool = False
     """Whether the node that got the request answers from its own records while the node in
     the path is offline."""
     websocket: bool = False
-    """Whether it answers with a websocket. It then returns a ``Conversation``."""
+    """Whether the method answers with a websocket. It then returns a ``Conversation``."""
 
 
 _METHODS: dict[tuple[str, str], Method] = {}

@@ -23,9 +23,11 @@ from kvorum.interface.declare import Parameters
 Pairs: TypeAlias = Sequence[tuple[str, str]]
 
 _SELECTIONS = frozenset({"vmid", "vms"})
-"""The parameters with what a method acts on. An empty one must not mean all."""
+"""The parameters that select the guests a method acts on. An empty value must not count as omitted, which
+would select all guests."""
 MAX_PARAMETERS = 4096
-"""More than any method has. A longer list is refused before it is processed."""
+"""The maximum number of parameters in a request, which is more than any method has. A longer list is refused
+before it is processed."""
 
 
 def read_form(text: str) -> Pairs:
@@ -75,7 +77,8 @@ def _text(value: object) -> str:
 class Decoder:
     """Converts pairs into the parameters of one method. It is prepared once per method.
 
-    ``clears``: the method changes settings, and an empty text clears one.
+    ``clears`` says that the method changes settings, so that an empty string clears a setting instead of
+    counting as omitted.
     """
 
     def __init__(self, model: type[Parameters], *, clears: bool = True) -> None:
@@ -91,15 +94,15 @@ class Decoder:
         self._deletes = "delete" in model.model_fields
         unset = {field.alias or name for name, field in model.model_fields.items() if field.default is None}
         self._blank = frozenset() if clears or self._deletes else frozenset(self._optional & unset)
-        """The parameters that are not given if their value is empty."""
+        """The parameters that count as omitted if their value is empty."""
         self._empty = model() if not model.model_fields else None
 
     def decode(self, path: Mapping[str, str], given: Pairs = ()) -> Parameters:
         """Build the model from the parameters in the path and the others.
 
-        An optional parameter that can't be empty, such as a number, is not given if its value is empty. For a
-        method that creates or reads, this holds for texts, too. A method that removes settings asks for
-        ``delete`` then.
+        An empty value counts as omitted for an optional parameter that can't be empty, such as a number. For
+        a method that creates or reads, it also does for strings. A method with a ``delete`` parameter refuses
+        such an invalid empty value instead, and tells the caller to use ``delete``.
 
         Raises ``ParameterError`` with a sentence for each parameter that is unknown, missing, wrong, or given
         twice with different values.

@@ -29,7 +29,7 @@ _encoder = msgspec.json.Encoder()
 class Page(Generic[T]):
     """A part of a longer list. The answer contains ``total``, the length of the whole list, beside ``data``.
 
-    It also contains the keys of ``beside``.
+    ``beside`` holds further top-level keys for the answer.
     """
 
     rows: Sequence[T]
@@ -56,7 +56,8 @@ class Encoded(Generic[T]):
 class Download(Generic[T]):
     """A result that is a file of this node and is sent unchanged.
 
-    With ``shown``, the JSON formats return that value, and the file has a format of its own (``png``).
+    If ``shown`` is set, the JSON formats return that value instead, and only the format ``png`` returns the
+    file.
     """
 
     path: PurePath
@@ -68,7 +69,7 @@ class Download(Generic[T]):
 
 @dataclass(frozen=True, slots=True)
 class ViewerFile(Generic[T]):
-    """A settings file for a remote viewer. The format ``spiceconfig`` returns the file, JSON its keys."""
+    """A settings file for a remote viewer. The format ``spiceconfig`` returns it as a file, not as JSON."""
 
     shown: T
     name: str
@@ -119,7 +120,7 @@ def _object(value: Mapping[str, object]) -> dict[str, object]:
 def to_json(value: object) -> bytes:
     """Encode the result of ``plain`` in UTF-8.
 
-    Bytes of files that are not valid UTF-8 become Windows-1252.
+    Bytes from files that are not valid UTF-8 are interpreted as Windows-1252.
     """
     try:
         return _encoder.encode(value)

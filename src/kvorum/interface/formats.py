@@ -22,7 +22,7 @@ _SEPARATOR = re.compile(r"[,;\0\s]+")
 
 @dataclass(frozen=True, slots=True)
 class Form:
-    """The form of a text in the API's description. A validator beside it checks the text.
+    """Adds a string's ``pattern`` to the API's description. A separate validator must check the value.
 
         NodeName = Annotated[str, AfterValidator(ids.node_name), Form(ids.NODE)]
 
@@ -47,11 +47,11 @@ _OCTET = "(?:25[0-5]|2[0-4][0-9]|1[0-9]{2}|[1-9]?[0-9])"
 _GROUP = "[0-9a-fA-F]{1,4}"
 _GROUPS = f"{_GROUP}(?::{_GROUP})*"
 IP_ADDRESS = rf"(?:{_OCTET}\.){{3}}{_OCTET}|(?:{_GROUP}:){{7}}{_GROUP}|(?:{_GROUPS})?::(?:{_GROUPS})?"
-"""A pattern for IPv4 and IPv6. It allows too many groups beside ``::``."""
+"""A pattern for IPv4 and IPv6 addresses. It does not limit the number of groups in an address with ``::``."""
 
 
 def list_of(pattern: str) -> str:
-    """Return the pattern of a ``-list`` whose values have this one."""
+    """Return the pattern for a ``-list`` parameter whose values each match ``pattern``."""
     return f"(?:{pattern})(?:[,; ]+(?:{pattern}))*"
 
 

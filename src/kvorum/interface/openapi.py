@@ -1,7 +1,8 @@
 """Generates the OpenAPI 3.1 document of all declared methods. Pure.
 
-Numbered parameters (``net0`` … ``net31``) are combined into one pattern. Methods for other nodes are left
-out. The parameter ``volume`` takes the rest of the path and may contain slashes, which OpenAPI can't express.
+Numbered parameters (``net0`` … ``net31``) are combined into one pattern. Methods that only other nodes may
+call are left out. The parameter ``volume`` takes the rest of the path and may contain slashes, which OpenAPI
+can't express.
 """
 
 from __future__ import annotations
@@ -261,7 +262,7 @@ def _tidy(part: Mapping[str, Any], schema: Mapping[str, Any]) -> Schema:
 
 
 def _file(method: Method) -> Schema:
-    """Returns the content type that may replace JSON."""
+    """Returns the extra content type for a method that may answer with a file; empty for other methods."""
     return {"*/*": {"schema": {"type": "string"}}} if is_download(method.result) else {}
 
 

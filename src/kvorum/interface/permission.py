@@ -35,7 +35,7 @@ ALLOCATES: Mapping[str, str] = {
     "vms": "VM.Allocate",
     "pool": "Pool.Allocate",
 }
-"""The privilege for passing on permissions below a path, by the first part of the path."""
+"""Maps the first segment of an ACL path to the privilege that allows granting permissions below it."""
 
 
 def authorise(

@@ -22,7 +22,7 @@ class LoggedIn(Requirement):
 
 @dataclass(frozen=True, slots=True)
 class RootOnly(Requirement):
-    """``root@pam`` in person, not with a token."""
+    """``root@pam`` itself, not one of its API tokens."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +68,7 @@ class GroupsGiven(enum.Enum):
     CREATE = "create"
     """The new groups of the user. The privilege is needed on each of them."""
     UPDATE = "update"
-    """Like ``CREATE``, and in addition for the user's current groups."""
+    """Like ``CREATE``, and the privilege is also needed on one of the user's current groups."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,8 +87,8 @@ class UserPrivilege(Requirement):
 class RightsOn(Requirement):
     """The right to change permissions on the path in a parameter.
 
-    This needs Permissions.Modify there, or the privilege to allocate such objects. With only the latter, the
-    caller can't grant more than it has; the method checks this.
+    This needs Permissions.Modify on that path, or the privilege to allocate such objects. A caller with only
+    the latter can't grant more than it has; the method checks this.
     """
 
     parameter: str = "path"

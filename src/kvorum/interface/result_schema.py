@@ -36,7 +36,7 @@ UPID: Schema = {"type": "string", "pattern": "^UPID:", "description": "The id of
 def result_schema(result: Any) -> Schema:
     """Returns the schema of ``data`` for a method with this return type.
 
-    It is empty if anything is possible.
+    The schema is empty if the result can be anything.
     """
     if result is Work:
         return dict(UPID)
@@ -70,7 +70,7 @@ def is_download(result: Any) -> bool:
 
 
 def is_picture(result: Any) -> bool:
-    """Returns whether the answer may be a picture, which the JSON formats only name."""
+    """Returns whether the answer may be an image, for which the JSON formats return ``Download.shown``."""
     return any(
         typing.get_origin(part) is Download and typing.get_args(part) != (types.NoneType,)
         for part in _alternatives(result)

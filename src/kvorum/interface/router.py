@@ -28,7 +28,10 @@ class Route:
 
     @cached_property
     def decoder(self) -> Decoder:
-        """Prepared at the method's first call, since a daemon knows all methods but calls few."""
+        """The decoder of the method's parameters.
+
+        It is built at the first call, because a daemon knows all methods but calls few.
+        """
         return Decoder(self.method.parameters, clears=self.method.verb == "PUT")
 
 
