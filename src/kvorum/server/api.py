@@ -50,8 +50,8 @@ from kvorum.tasks.follow import Follower
 PREFIX = "/api2/"
 BODY_TIMEOUT_S = 30.0
 OPEN_BODY_BYTES = 16 << 10
-"""The longest body from a client that is not logged in, in bytes. Such a request is a login,
-or a node that joins."""
+"""The maximum body size in bytes for a client that is not logged in, such as a user who logs in or a node
+that joins."""
 
 _READING = frozenset({"GET", "HEAD", "OPTIONS"})
 
@@ -198,7 +198,7 @@ class Api:
     ) -> Callable[[], None]:
         """Returns the check that is repeated while a websocket is open.
 
-        It raises like ``Caller.authorise``.
+        The check raises the same errors as ``Caller.authorise``.
         """
 
         def ask() -> None:
@@ -249,7 +249,7 @@ class Api:
     def _require_login(self, identity: Identity | None, route: Route) -> None:
         """Reject clients that are not logged in before they use up resources.
 
-        The handling daemon checks permissions.
+        The daemon that handles the request checks the permissions.
         """
         if not isinstance(route.method.permission, Anyone) and identity is None:
             self._caller.authorise(Match(route, {}), None, ())
@@ -282,7 +282,7 @@ class Api:
         return await self._nodes.forward(request, node, self._own_ticket(sent, identity))
 
     def _once(self, request: web.BaseRequest, node: str) -> None:
-        """Raise ``TooManyRedirections`` if the request was already forwarded to this node."""
+        """Raise ``TooManyRedirections`` if another node has already forwarded the request."""
         if FORWARDED in request.headers:
             raise TooManyRedirections(
                 f"too many redirections: node '{request.headers[FORWARDED][:64]}' sent a request for "
@@ -290,7 +290,7 @@ class Api:
             )
 
     def _own_ticket(self, sent: Credentials, identity: Identity | None) -> dict[str, str]:
-        """Returns headers with a ticket for another node, for a command, which has no ticket of its own."""
+        """Returns the headers with a new ticket for forwarding a local command, which has no ticket."""
         if sent or identity is None:
             return {}
         ticket, csrf = self._authentication.issue(identity.user)
@@ -356,8 +356,8 @@ def _open(match: Match) -> bool:
 def _uploads_from_no_page(request: web.BaseRequest, match: Match) -> bool:
     """Returns whether this is an upload that does not come from a web page.
 
-    Existing clients send no CSRF token with an upload. Only a web page could be misled, and it sends its
-    origin.
+    Existing clients send no CSRF token with an upload. Only browsers are open to CSRF, and they send an
+    ``Origin`` header.
     """
     route = match.target
     return isinstance(route, Route) and route.method.upload and hdrs.ORIGIN not in request.headers
@@ -366,6 +366,6 @@ def _uploads_from_no_page(request: web.BaseRequest, match: Match) -> bool:
 def _address(request: web.BaseRequest) -> str:
     """Returns the client's address.
 
-    On pvedaemon's socket, where ``remote`` is empty, pveproxy provides it.
+    On pvedaemon's socket, ``remote`` is empty, and pveproxy passes the address in ``X-Forwarded-For``.
     """
     return request.remote or request.headers.get(credentials.FORWARDED_FOR) or ""

@@ -34,7 +34,7 @@ class Certificates:
 
         It uses ``pveproxy-ssl.pem``, else the certificate from before this node joined a cluster (until the
         administrator switches), else the node's own. While the node joins or leaves a cluster, the new store
-        may have none of these; then the last one is used.
+        may have none of these; the previous context is then reused.
         """
         for name in PAGE:
             path = f"nodes/{self._store.node}/{name}"

@@ -20,7 +20,8 @@ log = logging.getLogger(__name__)
 
 MAX_CONNECTIONS = 8192
 MAX_FROM_ONE = 1024
-"""Many users may share one address, behind a proxy or a company's router."""
+"""The maximum number of connections from one IPv4 address or IPv6 /64 network. It is high because many users
+may share one address behind a proxy or NAT."""
 
 
 class Connection(RequestHandler):
@@ -44,7 +45,7 @@ class Connection(RequestHandler):
 
 
 class Server(web.Server):
-    """Creates the connections, and counts those from a network."""
+    """Creates the connections, and counts them per client network."""
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)

@@ -1,4 +1,4 @@
-"""Shared by the daemons' main functions: the store, systemd's notifications, signals and the log."""
+"""Code that the daemons' main functions share: the store, systemd's notifications, signals and the log."""
 
 from __future__ import annotations
 

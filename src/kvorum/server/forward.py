@@ -34,8 +34,8 @@ two minutes.
 KEPT_S = 2.0
 """Seconds for which an idle connection to another node is kept. This is less than a reboot takes.
 
-A node that loses power does not close its connections, and its new kernel resets them. Then nobody knows
-whether it received a request, and some requests must not be repeated.
+A node that loses power does not close its connections, and resets them after its reboot. The sender can't
+tell from a reset whether its request arrived, and some requests must not be repeated.
 """
 ANSWER_TIMEOUT_S = 120.0
 PORT = 8006
@@ -112,8 +112,8 @@ class NodeForwarder:
     ) -> web.StreamResponse:
         """Forward a request to ``node`` with the additional headers ``own``.
 
-        Raises ``Unreachable`` (595) within 3 s after the node has died, also if the request came before.
-        Raises ``DeadlineExceeded`` (596), or ``KvorumError`` for an unknown node.
+        Raises ``Unreachable`` (595) within 3 s after the node has died, even if the request was already in
+        progress. Raises ``DeadlineExceeded`` (596), or ``KvorumError`` for an unknown node.
         """
         base, where = self.address(node)
         relay = _pass_on if wanted(request) else _relay

@@ -18,7 +18,7 @@ from kvorum.store import Store
 async def running(store: Store, paths: Paths) -> AsyncIterator[None]:
     """Keep this node's lease and watchdog while the context is open.
 
-    ``WATCHDOG_DEVICE`` sets another device.
+    The environment variable ``WATCHDOG_DEVICE`` overrides the watchdog device.
     """
     lrm = Lrm(store, paths, watchdog=os.environ.get("WATCHDOG_DEVICE", DEVICE))
     async with listening(lrm, paths.run):

@@ -23,8 +23,8 @@ KEEPALIVE_S = 75.0
 """Seconds after which a connection without a complete request header is closed. This covers idle connections
 and clients that send the header very slowly (slowloris)."""
 CLOSING_S = 1.5
-"""Seconds after which remaining answers are aborted when a daemon stops, such as streams and those for slow
-clients. The restart of the daemon, and so all its clients, wait for this."""
+"""Seconds after which a stopping daemon aborts unfinished answers, such as streams and answers to slow
+clients. This time delays the daemon's restart, and so all its clients."""
 BACKLOG = 1024
 GROUP = "www-data"
 

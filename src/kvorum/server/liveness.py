@@ -1,6 +1,6 @@
 """Distinguishes a slow node from a dead one while a request to it is in progress.
 
-HTTP/1.1 has no way to ask, and a kernel also acknowledges data for processes that hang. So new TLS
+HTTP/1.1 has no ping, and the kernel acknowledges TCP data even for a process that hangs. So new TLS
 connections are opened repeatedly while the request is waiting: only a working pveproxy completes the
 handshake. Requests to the same node share these connections.
 """
@@ -42,7 +42,7 @@ class LivenessProbe:
     async def awaiting(self, node: str, address: str) -> AsyncIterator[None]:
         """Watch the node while the context is open.
 
-        Raises ``Unreachable`` inside as soon as the node is dead.
+        The ``with`` block is interrupted with ``Unreachable`` as soon as the node is found dead.
         """
         watched = self._nodes.setdefault(node, _Watched())
         try:
@@ -76,7 +76,7 @@ class LivenessProbe:
         watched.waiting.clear()
 
     async def _lives(self, node: str) -> bool:
-        """Returns whether the node is alive. If it refuses the connection, its pveproxy is restarting."""
+        """Returns whether the node is alive. A refused connection counts as alive: pveproxy is restarting."""
         try:
             async with asyncio.timeout(PROBE_S):
                 await self._probe(node)
@@ -85,6 +85,6 @@ class LivenessProbe:
         except (
             OSError,
             KvorumError,
-        ):  # a TimeoutError is an OSError; the other: it was taken from the cluster
+        ):  # TimeoutError is an OSError; KvorumError means that the node was removed from the cluster
             return False
         return True

@@ -9,8 +9,8 @@ from kvorum.store import Store
 def listed_nodes(store: Store) -> dict[str, str]:
     """Returns the address of each node by its name.
 
-    While Corosync is not running on this node, the membership is empty, and the node must still be able to
-    ask others.
+    The membership is empty while Corosync is not running on this node. The addresses then come from
+    corosync.conf, so that the node can still reach the others.
     """
     if members := store.membership.members:
         return {member.name: member.address for member in members}

@@ -1,4 +1,7 @@
-"""Serves the web page: files with a hash in their names forever, and ``index.html`` for all other paths."""
+"""Serves the web page's files, and ``index.html`` for all other paths.
+
+Browsers may cache files with a hash in their names forever.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,8 @@ _POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; img-src 'self' data:; "
     "connect-src 'self'; manifest-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'"
 )
-"""Everything comes from this node's own files. The browser tests use this policy, too."""
+"""The Content Security Policy: the page may only load this node's own files. The browser tests use it,
+too."""
 
 _HEADERS = {
     "Content-Security-Policy": _POLICY,

@@ -66,7 +66,10 @@ class Connection(ssl.SSLObject):
 
 
 def answer(rest: bytes) -> bytes:
-    """Returns the answer to a request that lacks its first five bytes: the method, and for GET the slash."""
+    """Returns the redirect to HTTPS for a plain HTTP request, or a 400 answer if it can't be parsed.
+
+    ``rest`` lacks the five bytes that OpenSSL has consumed: the method and, for GET, the leading slash.
+    """
     match = _REQUEST.match(rest)
     if match is None:
         text, place = (

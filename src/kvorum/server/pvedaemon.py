@@ -49,7 +49,7 @@ log = logging.getLogger(__name__)
 async def running(
     store: Store, paths: Paths, realms: Sequence[Realm] | None = None, port: int = PORT
 ) -> AsyncIterator[Services]:
-    """Run the services of all packages, and serve the socket. ``port`` is the port of other nodes.
+    """Run the services of all packages, and serve the socket. ``port`` is the other nodes' API port.
 
     At the end, tasks are cancelled and get time to clean up. VMs continue to run.
     """

@@ -1,4 +1,4 @@
-"""pveproxy: serves the web page and the API over TLS on port 8006, as a user without other secrets.
+"""pveproxy: serves the web page and the API over TLS on port 8006, as an unprivileged user.
 
 It is started as ``python -m kvorum.server.pveproxy``. ``running`` does the same within another process.
 """

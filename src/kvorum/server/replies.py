@@ -17,7 +17,8 @@ from kvorum.interface import Download, ViewerFile, success, to_json
 log = logging.getLogger(__name__)
 
 JSON = "application/json;charset=UTF-8"
-"""Clients compare this text, so it has no blank and is in upper case."""
+"""The content type of JSON answers. Clients compare it literally, so keep the spelling: no space, and
+``UTF-8`` in upper case."""
 
 PNG = "png"
 """The format of answers that are pictures."""
@@ -73,7 +74,7 @@ def result(value: object, flavour: str) -> web.StreamResponse:
 
 
 def _viewer_file(found: ViewerFile[Any]) -> web.Response:
-    """Returns a group of a key file (GLib's manual, "Key-value file parser"), with one line per key."""
+    """Returns a ``[virt-viewer]`` file, with one line per key (GLib's manual, "Key-value file parser")."""
     lines = "".join(f"{key}={value}\n" for key, value in found.shown.items())
     headers = _HEADERS.copy()
     headers["Content-Type"] = "application/x-virt-viewer; charset=UTF-8"

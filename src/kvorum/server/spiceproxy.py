@@ -54,7 +54,7 @@ class StoredCluster:
         return {name.lower(): address for name, address in listed_nodes(self._store).items()}.get(node)
 
     def context(self) -> ssl.SSLContext:
-        """Returns the context with the node's own certificate, which the client's file names.
+        """Returns the TLS context with the node's own certificate, whose subject is in the viewer file.
 
         Raises ``KvorumError``.
         """
@@ -92,7 +92,7 @@ async def running(
 
 
 async def until_idle(proxy: SpiceProxy, idle_s: float, end: Callable[[], None]) -> None:
-    """Call ``end`` after ``idle_s`` seconds without connections. For the next one, systemd restarts it."""
+    """Call ``end`` after ``idle_s`` seconds without connections. systemd restarts the proxy on demand."""
     while True:
         await proxy.idle.wait()
         try:

@@ -19,15 +19,15 @@ CHUNK_BYTES = 64 << 10
 FIELD_BYTES = 64 << 10
 MAX_FIELDS = 32
 FILE = "filename"
-"""The name of the part with the file. The file's own name becomes a parameter of this name,
-unless that is given."""
+"""The name of the multipart part that holds the file. The uploaded file's name becomes the parameter
+``filename``, unless the client has sent that as a field."""
 
 _BROKEN = (ValueError, AssertionError, aiohttp.ClientPayloadError, aiohttp.http.HttpProcessingError)
 """The errors of aiohttp's reader for an invalid body."""
 
 
 class UploadedFile(Upload):
-    """The file of a request whose fields were read. ``timeout_s`` is the longest pause of the client."""
+    """An uploaded file, streamed after the form fields. The client may pause for at most ``timeout_s``."""
 
     def __init__(self, reader: MultipartReader, part: BodyPartReader, timeout_s: float) -> None:
         self._reader = reader

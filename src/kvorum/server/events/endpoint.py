@@ -36,7 +36,7 @@ each client, even with 1,000 events."""
 WRITE_TIMEOUT_S = 30.0
 MOST_LISTENERS = 1000
 MOST_OF_ONE = 20
-"""The number of streams for one user. There is no limit for root, who may be several people."""
+"""The maximum number of streams per user. There is no limit for root, who may be several people."""
 
 _HEADERS = {
     "Content-Type": "text/event-stream",
@@ -199,7 +199,7 @@ class Events:
 async def _written(answer: web.StreamResponse, request: web.BaseRequest, data: bytes) -> bool:
     """Write, and wait for a slow client; returns whether it is still connected.
 
-    One that reads nothing is disconnected.
+    A client that reads nothing for ``WRITE_TIMEOUT_S`` is disconnected.
     """
     try:
         async with asyncio.timeout(WRITE_TIMEOUT_S):

@@ -81,7 +81,7 @@ class Ring:
     def take(self, cursor: int, viewer: str, allowed: Allowed) -> tuple[bytes, int]:
         """Returns the events from ``cursor`` on that ``viewer`` may see, and the new cursor.
 
-        They have about ``CHUNK_BYTES`` at most. Raises ``Lagged`` if some of these events were overwritten.
+        The events total at most about ``CHUNK_BYTES``. Raises ``Lagged`` if some of them were overwritten.
         """
         if cursor < self._first:
             raise Lagged("this client reads too slowly and was disconnected; read all data again")

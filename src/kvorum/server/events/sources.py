@@ -137,9 +137,9 @@ class Sources:
             self._told()
 
     def _compare_nodes(self) -> None:
-        """Report to all users that nodes come and go, like /cluster/resources.
+        """Send every user the basic row of each node that has changed, as /cluster/resources shows it.
 
-        Users who may see a node's figures also get the complete row.
+        Users who may see a node's statistics also get the complete row.
         """
         bare = self._rows.bare_nodes()
         for name, row in bare.items():

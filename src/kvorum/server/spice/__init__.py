@@ -1,1 +1,1 @@
-"""The way of SPICE clients to guests: an HTTP proxy for nothing but that."""
+"""An HTTP CONNECT proxy that only connects SPICE clients to guests."""

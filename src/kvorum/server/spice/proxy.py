@@ -1,8 +1,8 @@
 """Connects SPICE clients to guests, through the node of the guest.
 
 A client sends a ticket as the host name of its CONNECT request. A ticket that no node of this cluster has
-signed is refused. One for another node leads to that node's proxy. So this is not an open proxy. The proxy of
-the guest's node ends TLS and passes the channel to pvedaemon, which checks the password.
+signed is refused. A ticket for another node is forwarded to that node's proxy. So this is not an open proxy.
+The proxy of the guest's node terminates TLS and passes the channel to pvedaemon, which checks the password.
 """
 
 from __future__ import annotations
@@ -41,9 +41,10 @@ from kvorum.server.spice.request import (
 log = logging.getLogger(__name__)
 
 MAX_CONNECTIONS = 512
-"""A client has about ten connections: one for each channel."""
+"""The maximum number of connections. A client opens about ten: one for each channel."""
 HANDSHAKE_DEADLINE_S = 10.0
-"""Seconds for each of these: the header of a request, the answer of another node, and that of pvedaemon."""
+"""The timeout in seconds for each of these: the client's request header, another node's answer, and
+pvedaemon's answer."""
 TLS_DEADLINE_S = 10.0
 CONNECT_DEADLINE_S = 1.5
 CLOSING_S = 2.0
@@ -150,7 +151,7 @@ class SpiceProxy:
     async def _here(
         self, asked: Asked, ticket: SpiceTicket, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        """End TLS and connect the channel to pvedaemon. The client gets an answer after pvedaemon accepts."""
+        """Terminate TLS and connect the channel to pvedaemon. Answer the client once pvedaemon accepts."""
         path = f"/api2/json/kvorum/nodes/{self._cluster.node}/qemu/{ticket.vmid}/spicesocket"
         url = f"http://pvedaemon{path}?ticket={quote(asked.ticket, safe='')}"
         if self._session is None:
@@ -201,7 +202,7 @@ class SpiceProxy:
 
 
 async def _head(reader: asyncio.StreamReader, status: int, sentence: str) -> bytes:
-    """Returns the header of a request or an answer, without its end. Raises ``Refused``."""
+    """Returns the header of a request or an answer, without the final blank line. Raises ``Refused``."""
     try:
         async with asyncio.timeout(HANDSHAKE_DEADLINE_S):
             head = await reader.readuntil(END)
@@ -219,7 +220,7 @@ async def _head(reader: asyncio.StreamReader, status: int, sentence: str) -> byt
 
 
 async def _why(session: aiohttp.ClientSession, url: str) -> str:
-    """Returns pvedaemon's reason for refusing a websocket, from the same request without a websocket."""
+    """Repeats a refused websocket request as a plain GET, and returns pvedaemon's error message."""
     try:
         async with asyncio.timeout(HANDSHAKE_DEADLINE_S), session.get(url) as answer:
             return sentence_of((await answer.json())["message"].encode())
@@ -265,7 +266,7 @@ async def _both(*ways: Awaitable[None]) -> None:
 async def _said(answer: bytes, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     """Send the last answer and wait until the client closes.
 
-    Unread data would abort the connection before the client has the answer.
+    Closing with unread data would reset the connection before the client has read the answer.
     """
     with contextlib.suppress(OSError, TimeoutError):
         async with asyncio.timeout(CLOSING_S):

@@ -53,7 +53,7 @@ def parse(head: bytes) -> Asked:
 
 
 def request(ticket: str, node: str) -> bytes:
-    """Returns the request that ``node`` sends when it forwards one."""
+    """Returns the CONNECT request with which ``node`` forwards a client to another node's proxy."""
     target = f"{ticket}:{TLS_PORT}"
     return f"CONNECT {target} HTTP/1.0\r\nHost: {target}\r\nKvorum-Forwarded: {node}\r\n\r\n".encode()
 
