@@ -15,7 +15,7 @@ from kvorum.core.whole_lines import append, open_log
 from kvorum.tasks.record import TaskRecord
 
 INDEX_BYTES = 1 << 20
-"""About 8,000 tasks. ``index.1`` has as many."""
+"""The size at which ``index`` is rotated to ``index.1``. Each file then holds about 8,000 tasks."""
 
 
 class Archive:

@@ -25,11 +25,12 @@ COME_TIMEOUT_S = 40.0
 """Seconds for which a console waits for its websocket."""
 
 Talk: TypeAlias = Callable[[WebSocket], Awaitable[str]]
-"""Runs a console over its websocket. Returns the reason for its end, or "" if the client has disconnected."""
+"""A function that runs a console over its websocket. It returns why the console ended, or "" if the client
+has disconnected."""
 
 
 class SocketQuestion(Parameters):
-    """Which console a websocket is for."""
+    """The parameters that identify the console to which a websocket connects."""
 
     port: int = Field(ge=5900, le=5999, description="The port that the request for the console has returned.")
     vncticket: str = Field(max_length=512, description="The console's ticket.")
@@ -49,7 +50,8 @@ class Wanted:
     """The settings of a console."""
 
     path: str
-    """The object that it shows, as in permissions and tickets: ``/nodes/n1``, ``/vms/100``."""
+    """The ACL path of the node or guest that the console shows, such as ``/nodes/n1`` or ``/vms/100``.
+    Tickets contain it, too."""
     talk: Talk
     task: str = "vncproxy"
     id: str = ""

@@ -45,7 +45,7 @@ News: TypeAlias = LogLine | LogProgress | LogEnd
 class Follower:
     """One reader of one log.
 
-    ``state`` returns the task's record, and an event for the next change if it is running.
+    ``state`` returns the task's record and, while the task runs, an event that is set at its next change.
     """
 
     def __init__(
@@ -62,7 +62,7 @@ class Follower:
         self._number = 0
         """The number of lines read from the file."""
         self._told = 0
-        """The last line that was returned."""
+        """The number of the last line that was returned."""
         self._progress: LogProgress | None = None
         self._torn = b""
 

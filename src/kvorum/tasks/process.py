@@ -1,4 +1,4 @@
-"""Reads the start time of a process. Together with its pid, it identifies the process for ever."""
+"""Reads the start time of a process. Unlike the pid alone, pid and start time identify a process."""
 
 from __future__ import annotations
 

@@ -36,7 +36,7 @@ class TaskRecord:
         )
 
     def line(self) -> str:
-        """Returns its line in ``index`` (``UPID HEXTIME STATUS``) or ``active`` (``UPID 0``)."""
+        """Returns the task's line for ``index`` (``UPID HEXTIME STATUS``) or ``active`` (``UPID 0``)."""
         if self.endtime is None:
             return f"{self.upid} 0"
         return f"{self.upid} {self.endtime:08X} {self.status}"

@@ -151,7 +151,7 @@ class TaskRunner:
         return TaskRecord(name).ended(name.starttime, "unknown")
 
     def asked(self, upid: str, identity: Identity) -> None:
-        """Call the running task's ``asked``, if it has one."""
+        """Tell a running task that ``identity`` has read its status or log (``Work.asked``)."""
         running = self._running.get(_parse(upid))
         if running is not None and running.asked is not None:
             running.asked(identity)
@@ -240,7 +240,7 @@ class TaskRunner:
     def _never_began(self, upid: Upid, file: TaskLogFile) -> None:
         """Record the end of a task that was cancelled before its first step.
 
-        The others have been recorded.
+        Does nothing for a task that did start, because ``_run`` has recorded its end.
         """
         running = self._running.get(upid)
         if running is None:
@@ -305,7 +305,7 @@ class TaskRunner:
             self._complain(error)
 
     def _complain(self, error: OSError) -> None:
-        """Report once for each cause that logs can't be written, and what to do."""
+        """Report that logs can't be written, and what to do about it. A repeated cause is reported once."""
         cause = os.strerror(error.errno or 0)
         if cause == self._refused:
             return

@@ -1,7 +1,8 @@
 """Decides which jobs in jobs.cfg are due. Pure.
 
-It is recorded when each job was last due. So a run that no node could start in time is known to be missed. It
-is made up for if the job has ``repeat-missed``, or if the scheduler of its type repeats missed runs.
+Each job's state records when the job was last due. This reveals a run that no node could start in time. A
+missed run is started late if the job has ``repeat-missed``, or if the scheduler for its type repeats missed
+runs.
 """
 
 from __future__ import annotations
@@ -25,9 +26,10 @@ class JobState(msgspec.Struct, frozen=True):
     """The recorded state of a job."""
 
     until: float
-    """Runs until this time were started or skipped. In Unix seconds, like ``ran``."""
+    """The time up to which all due runs were started or skipped. In Unix seconds, like ``ran``."""
     schedule: str
-    """The schedule at that time. With another schedule, the job starts over."""
+    """The job's schedule when this state was recorded. If the schedule changes, earlier due times are
+    ignored."""
     ran: float = 0.0
     """The time of the last start, or 0."""
 
@@ -42,7 +44,7 @@ def due(
 ) -> tuple[list[str], dict[str, JobState], float | None]:
     """Returns the ids of the jobs to run now, the state to record, and when the next job is due.
 
-    The state equals ``looked`` if nothing has changed.
+    ``looked`` is the previously recorded state. The new state equals it if nothing has changed.
     """
     run, remembered, following = [], {}, []
     for id, job in jobs.items():

@@ -1,7 +1,7 @@
 """Starts the jobs of jobs.cfg that are due.
 
-Scheduler(store, "vzdump", LocalMemory(path), start)       each node runs them, for its own guests
-Scheduler(store, "realm-sync", SharedMemory(store), start) one node of the cluster runs each
+With ``Scheduler(store, "vzdump", LocalMemory(path), start)``, every node runs each job, for its own guests.
+With ``Scheduler(store, "realm-sync", SharedMemory(store), start)``, only one node of the cluster does.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ log = logging.getLogger(__name__)
 FILE = "jobs.cfg"
 SHARED_FILE = "job-runs.json"
 LONGEST_WAIT_S = 60.0
-"""The maximum of seconds between two checks, because the clock may be set."""
+"""The maximum time between two checks, in seconds. It is limited because the system clock may be changed."""
 ATTEMPTS = 5
 Start = Callable[[Section], Awaitable[None]]
 
