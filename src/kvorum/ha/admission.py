@@ -31,11 +31,11 @@ class Cause(StrEnum):
     ALONE = "alone"
     """No other node is online and runs HA."""
     RULES = "rules"
-    """Its node rule allows no other node."""
+    """The resource's node rule allows no other node."""
     REPLICA = "replica"
-    """No other node has a complete replica of its disks."""
+    """No other node has a complete replica of the resource's disks."""
     APART = "apart"
-    """A rule keeps it apart from resources on all nodes that it may use."""
+    """Every allowed node has a resource from which a rule keeps this one apart."""
     MEMORY = "memory"
 
 
@@ -52,13 +52,13 @@ class Outlook:
 
     node: str
     moves: Mapping[str, str]
-    """The new node of each of its resources."""
+    """The new node of each resource of the failed node."""
     without_room: Mapping[str, Shortage]
     """The resources for which no node has room."""
 
 
 def admission(status: ManagerStatus, facts: Facts) -> tuple[Outlook, ...]:
-    """Return the nodes whose failure would leave resources without room. Empty is best."""
+    """Return the outlook of each node whose failure would leave resources without room."""
     return tuple(each for each in outlooks(status, facts) if each.without_room)
 
 
@@ -79,7 +79,7 @@ def outlook(status: ManagerStatus, facts: Facts, node: str) -> Outlook:
 
 
 def _survey(status: ManagerStatus, facts: Facts) -> tuple[Board, Mapping[str, Status]]:
-    """Return the resources that use room now, including those that are about to start."""
+    """Return the board and the resources' records. Resources that are about to start count as started."""
     board, statuses = survey(status, facts)
     starting = {sid: each for sid, each in statuses.items() if each.state is State.REQUEST_START}
     for sid, each in starting.items():

@@ -26,13 +26,13 @@ class Policy(StrEnum):
     """What happens to the guests of a node that shuts down (``ha: shutdown_policy`` in datacenter.cfg)."""
 
     CONDITIONAL = "conditional"
-    """They are recovered on other nodes, but wait for a node that only reboots."""
+    """After a power-off, the guests are recovered on other nodes. During a reboot, they wait."""
     FREEZE = "freeze"
-    """They wait for their node."""
+    """The guests wait for their node."""
     FAILOVER = "failover"
-    """They are recovered on other nodes unless their node returns first."""
+    """The guests are recovered on other nodes unless their node returns first."""
     MIGRATE = "migrate"
-    """They move away before the node shuts down, and return when it is back."""
+    """The guests move away before the node shuts down, and return when the node is back."""
 
 
 class Leaving(StrEnum):
@@ -60,7 +60,7 @@ class Job:
     action: Action
     sid: str
     uid: str
-    """The manager's order for this action. Empty if the node is shutting down."""
+    """The id of the manager's order. Empty if the LRM stops a guest without an order, as at a shutdown."""
     target: str = ""
     timeout: int | None = None
 
@@ -80,7 +80,7 @@ class Agent:
 
 
 def leave(agent: Agent, why: Leaving, policy: Policy) -> Agent:
-    """Prepare for the end of the daemon or of the node."""
+    """Return the LRM's state for a restart of the daemon or a shutdown of the node."""
     leaving = replace(agent, leaving=why, policy=policy)
     if agent.mode is Mode.MAINTENANCE:
         return leaving
@@ -93,7 +93,10 @@ def leave(agent: Agent, why: Leaving, policy: Policy) -> Agent:
 def plan(
     agent: Agent, status: ManagerStatus, resources: Mapping[str, Resource], running: Collection[str]
 ) -> tuple[Agent, list[Job]]:
-    """Return what to do now. ``running`` has the resources whose guests run on this node."""
+    """Return the LRM's new state and the jobs to run now.
+
+    ``running`` has the resources whose guests run on this node.
+    """
     agent = replace(agent, mode=_mode(agent, status))
     own = {sid: each for sid, each in status.resources.items() if each.node == agent.node}
     uids = {each.uid for each in own.values()}
@@ -101,7 +104,7 @@ def plan(
     jobs: list[Job] = []
     if agent.leaving in (Leaving.REBOOT, Leaving.POWER_OFF) and agent.mode is not Mode.MAINTENANCE:
         jobs = [Job(Action.STOP, sid, "") for sid in sorted(running) if sid in status.resources]
-        if agent.mode is Mode.RESTART:  # the moves that have not begun would keep it from ending
+        if agent.mode is Mode.RESTART:  # moves that have not begun would keep the LRM from ending
             unmoved = [each.uid for sid, each in own.items() if each.state in MOVING and sid not in running]
             results = dict.fromkeys(unmoved, Result.IGNORED) | results
     elif agent.mode is not Mode.DISARM:
@@ -146,7 +149,7 @@ def _next(agent: Agent, sid: str, status: Status, owner: str, runs: bool) -> Job
 
 
 def finish(agent: Agent, job: Job, succeeded: bool, resources: Mapping[str, Resource]) -> Agent:
-    """Record how an action ended. A failed start is repeated here up to ``max_restart`` times."""
+    """Record how an action ended. A failed start is retried on this node up to ``max_restart`` times."""
     results, failures = dict(agent.results), dict(agent.failures)
     if job.action is Action.START:
         failed = 0 if succeeded else failures.get(job.sid, 0) + 1
@@ -160,7 +163,7 @@ def finish(agent: Agent, job: Job, succeeded: bool, resources: Mapping[str, Reso
 
 
 def needs_lease(agent: Agent, status: ManagerStatus, running: Collection[str]) -> bool:
-    """Return whether the node runs resources or is about to. Only then it can be reset."""
+    """Return whether the node runs resources or is about to. Only such a node can be reset."""
     if agent.mode is Mode.DISARM:
         return False
     return any(
@@ -172,8 +175,9 @@ def needs_lease(agent: Agent, status: ManagerStatus, running: Collection[str]) -
 def may_disarm(running: Collection[str], *, final: bool) -> bool:
     """Return whether a node that needs no lease may disarm its watchdog.
 
-    ``final``: the store has confirmed the manager's record that says so. It may still roll back a record that
-    it only shows. The manager would then start the running guests on other nodes.
+    ``final`` is whether the store has confirmed the manager's record by which the node needs no lease. An
+    unconfirmed record may still be rolled back, and the manager would then start the running guests on other
+    nodes.
     """
     return final or not running
 

@@ -1,4 +1,7 @@
-"""Balances the nodes' load: moves a resource, with those that must share its node, after a long imbalance."""
+"""Balances the nodes' load by moving a resource if the load stays uneven.
+
+Resources that must share a node move together.
+"""
 
 from __future__ import annotations
 

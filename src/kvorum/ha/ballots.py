@@ -30,15 +30,15 @@ class Ballots:
     """The ballots that some node may still use, the newest last."""
 
     def __init__(self, ballots: Sequence[Ballot]) -> None:
-        """Begin with the present ballot, and the older ones that an earlier run of the daemon has kept."""
+        """``ballots`` has the current ballot, and older ones that an earlier run of the daemon saved."""
         assert ballots, "a cluster has a ballot"
         self.kept = tuple(sorted(ballots, key=lambda ballot: ballot.version))
-        """Keep these on disk: after a restart of the daemon, other nodes may still use the oldest one."""
+        """The ballots in use. Save them to disk, because nodes may still use the oldest after a restart."""
         self._known: dict[str, int] = {}
 
     @property
     def newest(self) -> Ballot:
-        """The ballot that will count alone as soon as all nodes know it."""
+        """The newest ballot. It replaces the older ones as soon as all nodes know it."""
         return self.kept[-1]
 
     def add(self, ballot: Ballot) -> None:
@@ -47,7 +47,7 @@ class Ballots:
             self.kept = (*self.kept, ballot)
 
     def know(self, node: str, version: int) -> None:
-        """Record which ballot a node knows, including this node, and drop those that none uses any more."""
+        """Record the newest ballot that a node (or this one) knows, and drop ballots that no node uses."""
         if self._known.get(node, 0) >= version:
             return
         self._known[node] = version

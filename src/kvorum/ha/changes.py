@@ -40,7 +40,7 @@ class Draft:
         return compile_rules([*config.rules(self.rules).entries.values(), *self.of_groups()], nodes)
 
     def of_groups(self) -> list[NodeAffinity]:
-        """Return the rules that the groups stand for. A rule of the same name in rules.cfg replaces one."""
+        """Return the groups as node rules, except where rules.cfg has a rule of the same name."""
         resources: list[Resource] = list(config.resources(self.resources).entries.values())
         named = {section.id for section in self.rules.file.sections}
         found = group_rules(config.groups(self.groups).entries.values(), resources)
@@ -95,7 +95,7 @@ async def change(
 
 
 def forget(files: Draft, sid: str, *, purge: bool = True) -> None:
-    """Remove a resource. ``purge`` also removes it from all rules, and rules that name no other resource."""
+    """Remove a resource. ``purge`` also removes it from all rules, and deletes rules that become empty."""
     files.resources = files.resources.removed(sid)
     for section in files.rules.file.sections if purge else ():
         named = config.members(section)

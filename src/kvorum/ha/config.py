@@ -4,9 +4,9 @@
     found = resources(file)                      # by id; found.problems has a sentence for each mistake
     text = file.changed("vm:100", {"state": "stopped"}).render()
 
-Reading never fails: a wrong value counts as its default, and a section without a meaning is left out. Only
-with a wrong ``state``, HA leaves the guest alone. An edit changes only its own lines, and refuses values that
-reading would report as wrong.
+Reading never fails: an invalid value counts as its default, and an unusable section is skipped. The exception
+is an invalid ``state``, which counts as ``ignored``, so that HA leaves the guest alone. An edit changes only
+its own lines, and refuses values that reading would report as invalid.
 """
 
 from __future__ import annotations
@@ -44,14 +44,14 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class HaFile:
-    """One of the files. It is immutable, and an edit returns a new one."""
+    """One HA configuration file. It is immutable, so an edit returns a new ``HaFile``."""
 
     path: str
     file: SectionFile
 
     @classmethod
     def parse(cls, path: str, text: str) -> HaFile:
-        """Parse the text of the file at ``path``, which is one of the four."""
+        """Parse the text of the file at ``path``, which must be one of the four HA files."""
         types = _KEYS[path]
         return cls(path, SectionFile.parse(text, types, {key for keys in types.values() for key in keys}))
 
@@ -67,7 +67,7 @@ class HaFile:
         raise KvorumError(f"no such entry '{name}' in {self.path}")
 
     def added(self, type: str, id: str, options: Mapping[str, str]) -> HaFile:
-        """Return the file with another section. Raises ``KvorumError`` for a wrong value or a known name."""
+        """Return the file with a new section. Raises ``KvorumError`` for a wrong value or a name in use."""
         file = self.file.with_section(type, id, options)
         new = file.sections[-1]
         if any(self._name(section) == self._name(new) for section in self.file.sections):
@@ -136,12 +136,12 @@ def problems(path: str, text: str) -> tuple[Problem, ...]:
 
 
 def members(section: Section) -> list[str]:
-    """Return the resources of a rule. A number alone is a VM's."""
+    """Return the resources of a rule. A bare number means a VM."""
     return [f"vm:{word}" if word.isdigit() else word for word in _words(section, "resources")]
 
 
 def _words(section: Section, key: str) -> list[str]:
-    """Return a list whose words are separated by commas, semicolons or blanks."""
+    """Split an option's value at commas, semicolons and spaces."""
     return section.options.get(key, "").replace(",", " ").replace(";", " ").split()
 
 
@@ -157,7 +157,7 @@ class _Complaints:
         self.found.append((key, Problem(self._section.line_of(key), visible(f"{key}: {cause}"))))
 
     def unknown(self, known: Collection[str]) -> None:
-        """Record the options that have no meaning."""
+        """Record a problem for each unknown option."""
         for key in self._section.options:
             if key not in known:
                 self.say(key, f"it is unknown and ignored; known: {', '.join(known)}")
@@ -198,7 +198,7 @@ class _Complaints:
         return found
 
     def sids(self) -> frozenset[str]:
-        """Return the resources of a rule. A number alone is a VM's."""
+        """Return the resources of a rule. A bare number means a VM."""
         self.names("resources")
         return frozenset(members(self._section))
 

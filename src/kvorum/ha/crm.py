@@ -19,7 +19,7 @@ from kvorum.ha.model import ManagerStatus, Mode, Node, Result
 from kvorum.ha.round import Decisions
 
 NEVER = 1 << 62
-"""The boot of a node that was never heard."""
+"""The boot number that is recorded for a node whose heartbeats never arrived."""
 
 
 class Record(NamedTuple):
@@ -51,7 +51,7 @@ class Shown:
 
 @dataclass(frozen=True, slots=True)
 class Transaction:
-    """What is written in one step, if all expected versions are still there."""
+    """The changes to write atomically, and the versions that they expect in the store."""
 
     status: ManagerStatus | None = None
     fence: Mapping[str, int] = field(default_factory=dict)
@@ -83,10 +83,9 @@ def see(
 ) -> Node:
     """Return what the CRM knows about a node.
 
-    ``vote_since`` is the time since when only the members can rely on the quorum device's vote, if they need
-    it for a majority.
-    ``mode`` and ``results`` are from the last report of the node's LRM. ``powered_off`` is the version of the
-    fencing record for which a fence agent has switched the node off.
+    ``vote_since`` is the time from which the quorum device's vote has belonged only to ``members``, if they
+    need that vote for a majority. ``mode`` and ``results`` are from the last report of the node's LRM.
+    ``powered_off`` is the version of the fencing record for which a fence agent has switched the node off.
     """
     record = shown.records.get(name)
     off = record is not None and (

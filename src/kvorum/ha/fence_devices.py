@@ -4,7 +4,7 @@ A *fence agent* is a program of Debian's package ``fence-agents``, one for each 
 strip, hypervisor). It reads its options from standard input, one ``key=value`` in each line.
 
 Devices are tried level by level. All devices of a level must succeed, because a node with two power supplies
-is off only without both.
+is off only when both are cut.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class FenceDevice:
     """The program, such as ``fence_ipmilan``."""
     options: Mapping[str, str] = field(default_factory=dict)
     level: int = 1
-    """The lowest level is tried first."""
+    """The fencing level. The lowest level is tried first."""
 
 
 def checked_agent(name: str) -> str:

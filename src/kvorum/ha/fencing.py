@@ -4,13 +4,14 @@
     judge.silent("n3", members, clock())            # then write a fencing record
     judge.fenced("n3", version, members, clock())   # then take its guests over
 
-A takeover is safe because two majorities share a node. Node n renews its lease only with a majority's echoes.
-Members with a majority of the votes report how long ago they last raised an echo of n. So one of them is a
-node without which n can't renew its lease, and it raises no echo while the fencing record exists.
-``timing.fenced`` seconds after the youngest echo, the lease has ended and the watchdog has fired.
+A takeover is safe because any two majorities share a node. The lost node renews its lease only with the
+echoes of a majority. Members with a majority of the votes report how long ago they last raised their echo of
+the lost node. So every renewal needs one of these members, and none of them raises its echo while the fencing
+record exists. ``timing.fenced`` seconds after the most recent echo, the lease has ended and the watchdog has
+fired.
 
-The transaction of the takeover expects the version of the fencing record. If n is heard again, the record is
-deleted, and only one of the two transactions succeeds.
+The transaction of the takeover expects the version of the fencing record. If the lost node is heard again,
+the record is deleted, and only one of the two transactions succeeds.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from kvorum.ha.timing import Timing
 
 
 class Judge:
-    """The conclusions of the CRM from all members' heartbeats."""
+    """Decides from the members' heartbeats whether a node is silent, fenced or restarted."""
 
     def __init__(self, ballots: Ballots, timing: Timing) -> None:
         self._ballots, self._timing = ballots, timing
@@ -36,14 +37,14 @@ class Judge:
             self._latest[beat.node] = (now, beat)
 
     def life(self, node: str) -> Incarnation | None:
-        """Return the latest life of a node that any node has heard of."""
+        """Return the newest incarnation of ``node`` that any node has heard."""
         known = self._latest.get(node)
         lives = [known[1].life] if known else []
         lives += [beat.echoes[node][0] for _, beat in self._latest.values() if node in beat.echoes]
         return max(lives, default=None)
 
     def age(self, node: str, now: float) -> float:
-        """Return how many seconds ago any node last heard this one, as far as is known."""
+        """Return how many seconds ago any node last heard ``node``, as far as is known."""
         ages = [
             beat.reports[node].heard + now - at for at, beat in self._latest.values() if node in beat.reports
         ]
@@ -52,9 +53,10 @@ class Judge:
     def restarted(self, node: str, record: int, members: Collection[str]) -> bool:
         """Return whether the node has restarted since it last had a lease.
 
-        A lease needs the echoes of a majority. So it belongs to a boot that one of these members has echoed,
-        and they echo no later one while the fencing record with the version ``record`` exists. A member that
-        has no echo of the node may have forgotten it.
+        A lease needs the echoes of a majority. So the last lease belongs to a boot that a member of any
+        majority has echoed, and the members echo no later boot while the fencing record with the version
+        ``record`` exists. A member without an echo of the node does not count, because it may have forgotten
+        the echo.
         """
         beats = [self._latest[member][1] for member in members if member in self._latest and member != node]
         echoing = {
@@ -70,7 +72,8 @@ class Judge:
     def silent(self, node: str, members: Collection[str], now: float) -> bool:
         """Return whether no member has heard the node for a while, or heard only that it runs nothing.
 
-        A node that is not a member can't start resources. If it runs none, they can be moved to other nodes.
+        A node that is not a member can't start resources. So if it runs none, the resources that are assigned
+        to it can move to other nodes.
         """
         reports = self._reports(node, members, now)
         enough = self._ballots.majority(reports, device=True)
@@ -90,8 +93,9 @@ class Judge:
     ) -> float | None:
         """Return the seconds until the node's lease has ended and its watchdog has fired.
 
-        ``None``: too few members report on the node. ``record`` is the version of its fencing record.
-        ``vote_since`` is the time since when only these members can rely on the quorum device's vote.
+        Returns ``None`` if too few members report on the node. ``record`` is the version of the node's
+        fencing record. ``vote_since`` is the time from which the quorum device's vote has belonged only to
+        ``members``.
         """
         reports = [each for each in self._reports(node, members, now).items() if each[1].record == record]
         usual = self._timing.fenced
@@ -100,7 +104,7 @@ class Judge:
         if not self._ballots.majority(confirmed):
             if vote_since is None or not self._ballots.majority(confirmed, device=True):
                 return None
-            left = max(left, vote_since + usual - now)  # the node may have relied on it until then
+            left = max(left, vote_since + usual - now)  # the node may have relied on the vote until then
         return left
 
     def _reports(self, node: str, members: Collection[str], now: float) -> dict[str, Report]:

@@ -4,8 +4,8 @@ Once a second, each node sends a numbered heartbeat. It includes the node's *ech
 it has received from each other node. A node that gets its own number back from a majority knows that the
 majority has heard it recently. This is its lease (``lease``).
 
-While the store has a *fencing record* of a node, no node raises the echo of that node any more. So its lease
-ends, and the age of the youngest echo shows when (``fencing``).
+While the store has a *fencing record* of a node, the other nodes stop raising their echoes of that node. So
+its lease ends, and the age of the most recent echo shows when it does (``fencing``).
 """
 
 from __future__ import annotations
@@ -18,29 +18,29 @@ class Incarnation(NamedTuple):
     """One run of a node's HA daemon. Echoes of an earlier incarnation don't count."""
 
     boot: int
-    """Grows with each start of the node."""
+    """The boot number, which grows with each boot of the node."""
     start: int
-    """Grows with each start of the daemon."""
+    """The start number, which grows with each start of the daemon."""
 
 
 _NOTHING = (Incarnation(0, 0), 0)
 
 
 class Report(NamedTuple):
-    """What one node knows about another."""
+    """What one node (the reporter) knows about another node (the peer)."""
 
     heard: float
-    """Seconds since it received a heartbeat of that node."""
+    """Seconds since the reporter received a heartbeat of the peer."""
     confirmed: float
-    """Seconds since it last raised the echo of that node."""
+    """Seconds since the reporter last raised its echo of the peer."""
     record: int
-    """The version of the fencing record that it obeys, or 0."""
+    """The version of the peer's fencing record that the reporter obeys, or 0."""
     idle: float = 0.0
-    """The seconds for which that node has reported that it runs no resource."""
+    """The seconds for which the peer has reported that it runs no resource."""
     certain: float | None = None
-    """The seconds until that node has certainly been reset, if no node raises its echo again.
+    """The seconds until the peer has certainly been reset, if no node raises its echo again.
 
-    ``None`` if the reporting node has an earlier version.
+    ``None`` if the reporter runs an earlier version of Kvorum.
     """
 
 
@@ -59,15 +59,15 @@ class Beat(NamedTuple):
     fenced: float = 0.0
     """The seconds after which the node has certainly been reset, if a majority confirms no later heartbeat.
 
-    0 if the node has an earlier version, which uses the usual times.
+    0 if the node runs an earlier version of Kvorum, which uses the usual times.
     """
 
 
 class Echoes:
-    """What a node confirms to the others. It reads no clock: ``now`` is the node's own monotonic time."""
+    """The echoes that this node sends. It reads no clock: ``now`` is the node's own monotonic time."""
 
     def __init__(self, others: Collection[str], records: Mapping[str, int], now: float, usual: float) -> None:
-        """Begin with the fencing records in the store. Read them before the first heartbeat is sent.
+        """``records`` has the store's fencing records, which must be read before the first heartbeat.
 
         ``usual`` is ``Timing.fenced`` for a node that does not report its own.
         """
@@ -102,7 +102,7 @@ class Echoes:
             self._certain[beat.node] = max(self._certain[beat.node], until)
 
     def see_nodes(self, others: Collection[str], now: float) -> None:
-        """Confirm only these nodes from now on."""
+        """Set the nodes whose heartbeats this node confirms."""
         self._heard = {node: self._heard.get(node, now) for node in others}
         self._raised = {node: self._raised.get(node, now) for node in others}
         self._certain = {node: self._certain.get(node, now + self._usual) for node in others}

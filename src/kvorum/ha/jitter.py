@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections import deque
 
 MINUTES = 10
-"""The minutes for which a delay counts."""
+"""The number of minutes for which a delay is remembered."""
 MOST_S = 0.7
-"""A lease of two seconds holds with this delay, even if the next heartbeat is lost."""
+"""The longest delay with which a lease of two seconds holds, even if the next heartbeat is lost."""
 OUTAGE_S = 5.0
-"""A longer delay is an outage, which also ends the usual lease."""
+"""Delays above this are ignored: they are outages, which also end a lease of the usual length."""
 
 
 class Jitter:

@@ -12,7 +12,8 @@
             reset_the_node()
 
 A lease runs for ``timing.lease`` seconds from the moment when a heartbeat was *sent*, as soon as nodes with a
-majority of the votes have echoed it. So it ends at most that long after the last of them raised its echo.
+majority of the votes have echoed it. So the lease ends at most that long after the last of these nodes raised
+its echo.
 
 A quorum device sends no echoes. Instead, an acknowledged transaction proves that this node was in the quorate
 partition after it sent the heartbeat. Another partition gets the device's vote only later, and waits long
@@ -29,7 +30,7 @@ from kvorum.ha.heartbeat import Beat, Incarnation
 from kvorum.ha.timing import Timing
 
 _KEPT = 16
-"""Older heartbeats can't extend a lease any more."""
+"""The number of sent heartbeats that are remembered. Older ones can't extend a lease any more."""
 
 
 class Lease:
@@ -59,7 +60,7 @@ class Lease:
         """The newest heartbeat that counts as confirmed by the quorum device."""
 
     def send(self, now: float, timing: Timing | None = None) -> int:
-        """Return the number of the next heartbeat, which must be sent right after this, with these times."""
+        """Record a heartbeat with ``timing``, and return its number. Send the heartbeat right after this."""
         timing = timing or self._timing
         self.number += 1
         self._sent.append((self.number, now, now + timing.lease, timing.watchdog))
@@ -83,8 +84,8 @@ class Lease:
     def confirm_by_device(self, number: int) -> None:
         """Count the quorum device's vote for all heartbeats up to a number.
 
-        Before, a transaction must have been acknowledged that was sent after that heartbeat and expected no
-        fencing record of this node.
+        Call this only after the store has acknowledged a transaction that was sent after that heartbeat, and
+        that expected no fencing record of this node.
         """
         if number > self._by_device:
             self._by_device = number

@@ -28,9 +28,9 @@ class Question(NamedTuple):
     """What the acknowledgement of an empty transaction would prove."""
 
     pause: int
-    """The store's local copy is up to date after this pause of the daemon."""
+    """A count of the daemon's pauses. The store's local copy has caught up after all of them."""
     version: int
-    """The store's state at this version is not rolled back."""
+    """The store's state at this version will not be rolled back."""
     records: Mapping[str, int]
     """These fencing records are gone for good."""
     beat: int = 0
@@ -55,9 +55,9 @@ class Liveness:
         until: float = 0.0,
         watchdog: float = 0.0,
     ) -> None:
-        """``ballots`` has the present one and those that an earlier run of the daemon has kept.
+        """``ballots`` has the current ballot, and those that an earlier run of the daemon saved.
 
-        ``until`` and ``watchdog`` are from the lease of such a run since the node's boot.
+        ``until`` and ``watchdog`` are from the lease of an earlier run since the node's boot.
         """
         self.ballots = Ballots(ballots)
         self.lease = Lease(node, life, self.ballots, timing, until=until, watchdog=watchdog)
@@ -142,5 +142,5 @@ class Liveness:
         return self.lease.holds(now) and self._proven_pauses == self._pauses
 
     def silent(self, node: str, members: Collection[str], now: float) -> bool:
-        """Return whether a node is lost for its resources (``Judge.silent``)."""
+        """Return whether a node is not a member and is silent (``Judge.silent``)."""
         return node not in members and self.judge.silent(node, members, now)

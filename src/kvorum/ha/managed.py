@@ -1,7 +1,7 @@
 """Turns ``qm start``, ``stop``, ``shutdown`` and ``migrate`` into requests to HA for guests that it manages.
 
-While HA daemons are running, only HA starts, stops and moves such guests. Otherwise, the commands act by
-themselves.
+While HA daemons are running, only HA starts, stops and moves such guests. Otherwise, the commands act on the
+guest directly.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ from kvorum.store import File, Store
 
 LOOK_S = 0.25
 SHUTDOWN_S = 180
-"""Seconds for a shutdown without its own time limit. After that, HA stops the guest hard."""
+"""The default timeout of a shutdown, in seconds. After that, HA forces the guest off."""
 
 
 def looked_after(resource: Resource, record: ManagerStatus) -> bool:
-    """Return whether only HA may act for a guest, if its daemons are running."""
+    """Return whether only HA may start, stop and move a guest, provided that the HA daemons run."""
     by_hand = record.disarm is not None and not record.disarm.freeze
     return resource.request is not Request.IGNORED and not by_hand
 
@@ -71,8 +71,8 @@ class ManagedGuests(HighAvailability):
     async def starting_at_boot(self, vmids: Collection[int]) -> frozenset[int]:
         """See ``HighAvailability``.
 
-        A guest that HA knows is left to it if an HA daemon of any node reports within ``TTL_S`` seconds,
-        because that node may be about to start it.
+        HA is responsible for starting the guests that it knows, if an HA daemon of any node reports within
+        ``TTL_S`` seconds. That node may be about to start them.
         """
         try:
             known = read_status(self._store).resources

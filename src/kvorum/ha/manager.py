@@ -51,7 +51,7 @@ def decide(status: ManagerStatus, facts: Facts) -> Decisions:
 
 
 def survey(status: ManagerStatus, facts: Facts) -> tuple[Board, Mapping[str, Status]]:
-    """Return the used room on the online nodes, and all resources' records, as a round sees them."""
+    """Return the board of the online nodes and all resources' records, as a round sees them."""
     round = Round(status, facts)
     _see_nodes(round)
     _see_resources(round)
@@ -104,7 +104,7 @@ def _node_state(round: Round, name: str, before: NodeState) -> NodeState:
 
 
 def _call_off(round: Round, node: str) -> None:
-    """Release the guests of a node that was heard again before anything was taken over from it."""
+    """Cancel the fencing of a node's resources, because the node was heard again before a takeover."""
     for sid, status in round.statuses.items():
         if status.node == node and status.state is State.FENCE and sid in round.resources:
             round.change(sid, transitions.wanted(round, sid))
@@ -171,7 +171,7 @@ def _take(round: Round, order: Order) -> None:
 
 
 def _take_off(round: Round, node: str) -> None:
-    """Accept that a lost node is off. Its guests are then recovered, also those that would wait for it."""
+    """Accept that a lost node is off. Its guests are then recovered, including frozen ones."""
     round.confirmed_off.add(node)
     round.say("fence_confirmed", node=node)
     if round.disarm is not None:
@@ -217,7 +217,10 @@ def _refuse(round: Round, reason: str) -> None:
 
 
 def _disarmed(round: Round) -> list[str]:
-    """Complete transitions, then leave resources alone. Return those that are still in transition."""
+    """Handle a round while HA is disarmed, and return the resources that are still in transition.
+
+    HA completes these transitions first. After that, it leaves all resources alone.
+    """
     assert round.disarm is not None
     busy = [sid for sid in sorted(round.statuses) if round.statuses[sid].state in IN_TRANSITION]
     if busy:
@@ -253,7 +256,7 @@ def _arm(round: Round) -> None:
 
 
 def _fence(round: Round) -> None:
-    """Fence the nodes for which resources wait, and release the guests of fenced nodes."""
+    """Fence the nodes of resources in the state ``fence``, and recover the resources of fenced nodes."""
     waiting: dict[str, list[str]] = {}
     for sid, status in round.statuses.items():
         if status.state is State.FENCE:

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 
 def sid_of(vmid: int) -> str:
-    """Return a VM's id as a resource."""
+    """Return a VM's HA resource id, such as ``vm:100``."""
     return f"vm:{vmid}"
 
 
@@ -40,21 +40,21 @@ class State(StrEnum):
 
     REQUEST_START = "request_start"
     REQUEST_START_BALANCE = "request_start_balance"
-    """It moves to a better node before its first start."""
+    """The resource moves to a better node before its first start."""
     STARTED = "started"
     REQUEST_STOP = "request_stop"
     STOPPED = "stopped"
     MIGRATE = "migrate"
     RELOCATE = "relocate"
-    """It is stopped, moved and started again."""
+    """The guest is stopped, moved and started again."""
     FENCE = "fence"
-    """Its node is lost. It waits until the guest has certainly ended there."""
+    """The resource's node is lost. HA waits until the guest can no longer be running on that node."""
     RECOVERY = "recovery"
-    """It waits for a node that is allowed to run it."""
+    """The resource waits for a node that is allowed to run it."""
     FREEZE = "freeze"
-    """HA does nothing with it until its node's LRM works again."""
+    """HA leaves the resource alone until the LRM of its node works again."""
     ERROR = "error"
-    """HA does nothing with it until the administrator disables it."""
+    """HA leaves the resource alone until the administrator disables it."""
 
 
 MOVING = frozenset({State.MIGRATE, State.RELOCATE, State.REQUEST_START_BALANCE})
@@ -65,13 +65,13 @@ class NodeState(StrEnum):
     """The state of a node in the manager's record."""
 
     UNKNOWN = "unknown"
-    """It is not a member at present."""
+    """The node is not a member at present."""
     ONLINE = "online"
     MAINTENANCE = "maintenance"
     FENCE = "fence"
-    """It is lost, and its guests may still run there."""
+    """The node is lost, and its guests may still run there."""
     GONE = "gone"
-    """It left the cluster."""
+    """The node has left the cluster."""
 
 
 class Mode(StrEnum):
@@ -79,7 +79,7 @@ class Mode(StrEnum):
 
     ACTIVE = "active"
     RESTART = "restart"
-    """It ends and will return. Its resources are frozen in the meantime."""
+    """The LRM stops and will return. Its resources are frozen in the meantime."""
     SHUTDOWN = "shutdown"
     """The node shuts down, and its resources may be recovered on other nodes."""
     MAINTENANCE = "maintenance"
@@ -98,7 +98,7 @@ class Result(StrEnum):
 
 
 class Usage(NamedTuple):
-    """Processors and memory, as a need, a usage or a capacity."""
+    """An amount of CPUs and memory: a requirement, a measured usage or a node's capacity."""
 
     cpus: float = 0.0
     memory: float = 0.0
@@ -119,31 +119,31 @@ class Resource:
     max_relocate: int = 1
     """On how many other nodes a start is tried."""
     failback: bool = True
-    """Whether it returns to a node that its rules prefer."""
+    """Whether the resource returns to a node that its rules prefer."""
     group: str = ""
     node: str = ""
     """The node that has the guest's configuration."""
     lock: str = ""
     """The lock in the guest's configuration, such as ``backup``."""
     size: Usage = NOTHING
-    """The most that it may use."""
+    """The guest's configured CPUs and memory."""
     usage: Usage | None = None
-    """Its present usage, if it was measured."""
+    """The guest's current usage, if it was measured."""
     copies: Mapping[str, float] | None = None
-    """The nodes with a complete replica of its disks, and the time of each one's newest restore point.
+    """The nodes with a complete replica of the disks, each with the time of its newest restore point.
 
-    The times are in Unix seconds. ``None`` if every node has its disks.
+    The times are in Unix seconds. ``None`` if every node can access the disks.
     """
 
     @property
     def live(self) -> bool:
-        """Whether it can be moved while it runs."""
+        """Whether the guest supports live migration."""
         return self.sid.startswith("vm:")
 
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """An administrator's order to move a resource, until it is carried out."""
+    """An administrator's pending order to move a resource."""
 
     state: State
     """``MIGRATE`` or ``RELOCATE``."""
@@ -165,7 +165,7 @@ class Status:
     node: str
     """The node that is responsible for the guest."""
     uid: str = ""
-    """Identifies the order to the LRM. Each new order has a new one."""
+    """The unique id of the current order to the LRM."""
     target: str = ""
     timeout: int | None = None
     order: Move | Stop | None = None
@@ -176,16 +176,19 @@ class Status:
     failed_nodes: tuple[str, ...] = ()
     """The nodes where its start has failed since its last successful start."""
     maintenance_node: str = ""
-    """The node that it left for a maintenance, and to which it returns."""
+    """The node in maintenance that the resource left, and to which it returns afterwards."""
     failed_moves: int = 0
     """The number of moves that have failed in a row."""
     retry_at: float = 0.0
-    """When the manager repeats the move, in Unix seconds. Administrators may do so earlier."""
+    """The earliest time at which the manager retries a failed move, in Unix seconds.
+
+    A move that an administrator requests does not wait for it.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class Disarm:
-    """HA is disarmed in the whole cluster."""
+    """The state of HA while it is disarmed in the whole cluster."""
 
     freeze: bool
     """Whether resources are frozen. Otherwise, their guests may be started, stopped and moved by hand."""
@@ -214,19 +217,19 @@ class Node:
 
     name: str
     member: bool = True
-    """Whether it belongs to the quorate membership."""
+    """Whether the node belongs to the quorate membership."""
     silent: bool = False
-    """Whether it is not a member, and for a while was not heard on any path or ran no resource."""
+    """Whether the node is not a member, and for a while has been unheard on all paths or run no resource."""
     fenced: bool = False
-    """Whether certainly no guest that HA protected runs there any more (``fencing``)."""
+    """Whether it is certain that no guest that HA protected still runs on the node (``fencing``)."""
     off: bool = False
-    """Whether no guest at all runs there any more: it is off, or has restarted since it was lost."""
+    """Whether the node runs no guest at all, because it is off or has restarted since it was lost."""
     mode: Mode = Mode.ACTIVE
     results: Mapping[str, Result] = field(default_factory=dict)
     """The results that its LRM reports, by the orders' ``uid``."""
     capacity: Usage = NOTHING
     others: Usage = NOTHING
-    """The usage of its guests outside of HA."""
+    """The usage of the node's guests that HA does not manage."""
 
 
 @dataclass(frozen=True, slots=True)

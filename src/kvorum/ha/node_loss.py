@@ -20,14 +20,14 @@ from kvorum.ha.model import Request, Resource, State, Status, sid_of, vmid_of
 
 
 class OnShutdown(StrEnum):
-    """What happens to a node's HA guests when it shuts down in an orderly way."""
+    """What happens to a node's HA guests when the node shuts down in an orderly way."""
 
     RECOVER = "recover"
-    """They are stopped, and start on other nodes."""
+    """The guests are stopped, and start on other nodes."""
     WAIT = "wait"
-    """They are stopped, and start when the node returns."""
+    """The guests are stopped, and start when the node returns."""
     MOVE = "move"
-    """They move to other nodes first, and return later."""
+    """The guests move to other nodes first, and return later."""
 
 
 _THEN = {
@@ -36,7 +36,7 @@ _THEN = {
     Policy.FAILOVER: (OnShutdown.RECOVER, OnShutdown.RECOVER),
     Policy.MIGRATE: (OnShutdown.MOVE, OnShutdown.MOVE),
 }
-"""For a shutdown and for a reboot."""
+"""The outcome of each policy, for a shutdown and for a reboot."""
 
 _STAYS_OFF = {
     "unmanaged": "It is not under HA, so it stays off until {node} is back.",
@@ -57,9 +57,9 @@ class Consequence(NamedTuple):
 
     vmid: int
     target: str = ""
-    """The node where it starts, or an empty text if it stays off."""
+    """The node where the guest starts (empty if the guest stays off)."""
     cause: str = ""
-    """Why it stays off, or what its target lacks: a key of ``_STAYS_OFF`` or a ``Cause``."""
+    """Why the guest stays off, or what its target lacks: a key of ``_STAYS_OFF`` or a ``Cause``."""
     sentence: str = ""
 
 

@@ -1,4 +1,4 @@
-"""Sends notifications about fenced nodes, and about guests that HA has given up."""
+"""Sends notifications about fenced nodes, and about guests in HA's ``error`` state."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from kvorum.store import Store
 
 
 def register(conditions: Conditions, store: Store) -> None:
-    """Register both conditions."""
+    """Register the conditions ``fencing`` and ``ha-error``."""
 
     async def fenced(told: Collection[str], now: float) -> Collection[str]:
         status = _status(store)

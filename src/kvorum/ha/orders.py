@@ -1,4 +1,4 @@
-"""Reads and writes administrators' orders to the manager, one in each line of ha/crm_commands.
+"""Reads and writes administrators' orders to the manager, one per line of ha/crm_commands.
 
     for line in text.splitlines():
         order = parse_order(line)
@@ -38,7 +38,7 @@ class ArmOrder:
 
 @dataclass(frozen=True, slots=True)
 class OffOrder:
-    """An administrator's word that a lost node is off."""
+    """An administrator's confirmation that a lost node is off."""
 
     node: str
 

@@ -45,9 +45,9 @@ class Facts:
     """The criterion by which nodes are compared (``crs: ha=…`` in datacenter.cfg)."""
     online: frozenset[str] = frozenset()
     lacks: Mapping[str, Shortage] = field(default_factory=dict)
-    """Why there would be no room for a resource if its node failed, for resources without room."""
+    """The resources that would find no room if their node failed, each with the reason."""
     failovers: Mapping[str, Failover] = field(default_factory=dict)
-    """The resources that continued from a replica and have no complete new one yet."""
+    """The resources that failed over to a replica and have no complete new replica yet."""
 
 
 def overview(facts: Facts) -> list[Row]:

@@ -37,7 +37,7 @@ class Prefer(Enum):
     BEST = auto()
     """The node with the most room."""
     NEXT = auto()
-    """A node where its start has not failed yet."""
+    """A node where the resource's start has not failed yet."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +47,7 @@ class Scheduler:
     by_load: bool = False
     """Compare nodes by memory and processors, instead of by the number of resources."""
     measured: bool = False
-    """Use the guests' present usage, instead of their maximum."""
+    """Use the guests' measured usage, instead of their configured size."""
     rebalance_on_start: bool = False
     auto_rebalance: bool = False
     threshold: float = 0.3
@@ -61,7 +61,7 @@ class Scheduler:
     def read(cls, options: Mapping[str, object]) -> Scheduler:
         """Read the properties of ``crs``. A wrong value counts as its default.
 
-        ``threshold`` and ``margin`` are fractions of 1. Values from 2 on are percentages.
+        ``threshold`` and ``margin`` are fractions of 1. Values of 2 or more are percentages.
         """
 
         def number(key: str, default: float) -> float:
@@ -94,7 +94,7 @@ class Scheduler:
 
 
 class Board:
-    """The used room on all nodes. It is mutable, and for one round."""
+    """Tracks the CPUs and memory in use on each node during one round, and chooses nodes. It is mutable."""
 
     def __init__(
         self,
@@ -130,7 +130,7 @@ class Board:
         return other
 
     def place(self, sid: str, status: Status | None) -> None:
-        """Record where a resource uses room from now on. ``None``: on no node."""
+        """Count a resource on the nodes in its ``status`` from now on. ``None`` counts it on no node."""
         places, need = _places(status), self.need(sid, running=status is not None and status.running)
         before, old = self._places.get(sid, ()), self._needs.get(sid, need)
         if places == before and need == old:
@@ -144,7 +144,11 @@ class Board:
         self._places[sid], self._needs[sid] = places, need
 
     def need(self, sid: str, *, running: bool) -> Usage:
-        """Return the room that a resource uses on its node. If it does not run yet, its maximum."""
+        """Return the CPUs and memory to count for a resource.
+
+        This is the measured usage if the guest runs and the scheduler uses measurements, and otherwise the
+        configured size.
+        """
         resource = self._resources.get(sid)
         if resource is None:
             return NOTHING
@@ -176,9 +180,9 @@ class Board:
         return needed <= self._limits[node]
 
     def ranks(self, sid: str) -> tuple[frozenset[str], ...]:
-        """Return the nodes that may have the resource, in groups, the preferred ones first.
+        """Return the allowed nodes of the resource, grouped by priority, the highest first.
 
-        Its node rule must allow them, and they must have its disks.
+        A node must be allowed by the resource's node rule, and must have the resource's disks or a replica.
         """
         ranks, having = self._ranks_of_rule(sid), self.with_disks(sid)
         if having is None:
@@ -209,7 +213,7 @@ class Board:
         return found
 
     def _partner_stays(self, sid: str, node: str) -> bool:
-        """Return whether a resource that must share a node with this one does not fail back from there."""
+        """Return whether ``node`` has a resource that must stay with this one and has failback off."""
         partners = self._rules.together.get(sid, _NO_NODES) & self._resources.keys() - {sid}
         staying = [each for each in partners if not self._resources[each].failback]
         return any(self._places.get(each, ("",))[-1:] == (node,) for each in staying)
@@ -222,7 +226,7 @@ class Board:
         return frozenset(node for other in others for node in self._places.get(other, ()))
 
     def _clears(self, sid: str, node: str) -> bool:
-        """Return whether all resources to keep away from this one are about to leave the node, or to stop."""
+        """Return whether all resources that must be apart from this one are leaving ``node`` or stopping."""
         others = self._rules.apart.get(sid, _NO_NODES) & self._resources.keys()
         staying = [each for each in others if self._resources[each].request is Request.STARTED]
         return all(self._places.get(each, ("",))[-1:] != (node,) for each in staying)
@@ -230,7 +234,8 @@ class Board:
     def recover(self, sid: str, status: Status) -> str | None:
         """Return the new node for a resource whose node is lost, or ``None`` if no node may have it.
 
-        If its disks are local, its own node is best if that has returned, then the newest restore point.
+        If the disks are local, the resource's own node is preferred, in case it has returned. Next comes the
+        node with the newest restore point.
         """
         resource = self._resources.get(sid)
         if resource is None or resource.copies is None:
@@ -290,7 +295,8 @@ class Board:
     ) -> set[str]:
         """Return the most preferred nodes with room.
 
-        The present node, and nodes of resources that must share its node, always count.
+        The present node always counts as having room. So do the nodes of resources that must share a node
+        with this one.
         """
         alone = sid not in self._rules.together and self.nodes.keys().isdisjoint(self._places.get(sid, ()))
         size = self._resources[sid].size.memory if alone and sid in self._resources else 0.0
@@ -310,7 +316,7 @@ class Board:
         return self._memory[node] - self._limits[node]
 
     def _score(self, sid: str) -> Callable[[str], float]:
-        """Return a function for a node's load with the resource. The lowest load is best."""
+        """Return a function that scores a node by its load after adding the resource. Lowest is best."""
         if not self.scheduler.by_load:
             return self._counts.__getitem__
         cpus, memory = self.need(sid, running=False)

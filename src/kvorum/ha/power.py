@@ -7,7 +7,7 @@
 
 An agent runs only after an acknowledged transaction has proven that the fencing record exists. So only the
 quorate side switches nodes off, and two nodes never switch each other off. An agent's result counts only for
-that record: a node that returned and is lost again has another one.
+that record: a node that returned and is lost again has a new record.
 """
 
 from __future__ import annotations

@@ -35,7 +35,7 @@ class _Seen:
 
 
 class Prospects:
-    """The consequences of possible failures, by the same placement as after a real one."""
+    """Predicts the consequences of node failures, with the same placement as after a real failure."""
 
     def __init__(self, store: Store) -> None:
         self._store = store

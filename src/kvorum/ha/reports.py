@@ -21,19 +21,22 @@ from kvorum.ha.waits import Wait
 from kvorum.store import Store
 
 LRM, CRM = "ha-lrm", "ha-crm"
-"""The keys under which they are published."""
+"""The keys under which the reports are published."""
 TTL_S = 30.0
 MOST_WAITING = 50
-"""The store publishes no large values, and without its report, a CRM counts as stopped."""
+"""The maximum number of waiting resources in a CRM's report.
+
+The store does not publish large values, and a CRM without a report counts as stopped.
+"""
 
 
 class Lost(msgspec.Struct, frozen=True):
     """What the CRM knows about a node that it has lost. All times are Unix seconds."""
 
     heard: int
-    """When any node last heard it."""
+    """When any node last heard the lost node."""
     certain: int | None = None
-    """When its guests have certainly ended there. ``None`` if that is not known yet."""
+    """When the lost node's guests have certainly stopped. ``None`` if that is not known yet."""
 
 
 class CrmReport(msgspec.Struct, frozen=True):
@@ -60,7 +63,7 @@ class LrmReport(msgspec.Struct, frozen=True):
     capacity: Usage = NOTHING
     """The node's processors and memory."""
     others: Usage = NOTHING
-    """The most that running guests outside of HA may use."""
+    """The configured CPUs and memory of the running guests that HA does not manage."""
     slow: str = ""
     """Why the node does not use the requested short times, as a sentence."""
 
@@ -69,7 +72,7 @@ _Report = TypeVar("_Report", CrmReport, LrmReport)
 
 
 def most_waiting(waiting: Mapping[str, Wait]) -> Mapping[str, Wait]:
-    """Return the part that fits into a report."""
+    """Return the first ``MOST_WAITING`` entries, which fit into a report."""
     return dict(itertools.islice(waiting.items(), MOST_WAITING))
 
 

@@ -63,9 +63,12 @@ LOCKS = {
     "rollback": Lock.SETTLE,
     "suspending": Lock.SETTLE,
 }
-"""Other locks are kept: a start resumes from ``suspended``, and fails with an unknown lock."""
+"""What a takeover does with each lock.
+
+Other locks are kept: a start resumes from ``suspended``, and fails with an unknown lock.
+"""
 UNFINISHED = frozenset({"create", "clone"})
-"""A guest with such a lock was never complete, so it is not taken over."""
+"""The locks of guests that were never completely created. Such a guest is not taken over."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +83,7 @@ class Takeover:
     target: str
     lock: Lock
     point: float | None = None
-    """The time of the restore point from which it continues, in Unix seconds. ``None`` for its own disks."""
+    """The time of the replica's restore point, in Unix seconds. ``None`` if the guest keeps its own disks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,7 +128,7 @@ class Round:
         self.board = Board((), {}, facts.constraints, facts.scheduler)
 
     def survey(self) -> None:
-        """Compute the used room. Only online nodes can get resources."""
+        """Build the board from the resources' records. Only online nodes can get resources."""
         online = (node for name, node in self.facts.nodes.items() if self.online(name))
         self.board = Board(online, self.resources, self.facts.constraints, self.facts.scheduler)
         for sid, status in self.statuses.items():
@@ -208,7 +211,7 @@ class Round:
         self.again_at = moment if self.again_at is None else min(self.again_at, moment)
 
     def amend(self, sid: str, **values: object) -> Status:
-        """Change details of a resource's record. The order to its LRM stays."""
+        """Change details of a resource's record. Its LRM gets no new order."""
         new = replace(self.statuses[sid], **values)  # type: ignore[arg-type]
         self.put(sid, new)
         return new

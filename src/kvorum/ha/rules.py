@@ -18,19 +18,19 @@ from kvorum.ha.model import Resource
 
 @dataclass(frozen=True, slots=True)
 class NodeAffinity:
-    """Resources run on these nodes, and prefer those with the highest priority that are available."""
+    """A rule that puts resources on certain nodes. The available nodes of the highest priority come first."""
 
     id: str
     resources: frozenset[str]
     nodes: Mapping[str, int]
     """Each node's priority."""
     strict: bool = False
-    """They run on no other node, even if none of these is available."""
+    """Whether the resources may run only on these nodes, even if none of them is available."""
 
 
 @dataclass(frozen=True, slots=True)
 class ResourceAffinity:
-    """Resources run on the same node, or all on different ones."""
+    """A rule that keeps resources on the same node, or all on different nodes."""
 
     id: str
     resources: frozenset[str]
@@ -48,9 +48,9 @@ class Constraints:
     nodes: Mapping[str, NodeAffinity] = field(default_factory=dict)
     """Each resource's node rule."""
     together: Mapping[str, frozenset[str]] = field(default_factory=dict)
-    """The resources that share a node with this one, including itself."""
+    """For each resource, the resources that must share its node, including itself."""
     apart: Mapping[str, frozenset[str]] = field(default_factory=dict)
-    """The resources that never share a node with this one."""
+    """For each resource, the resources that must not share its node."""
     conflicts: tuple[tuple[str, str], ...] = ()
     """The ignored rules, each with a sentence that says why."""
 
@@ -120,7 +120,7 @@ def _joined(sets: Iterable[frozenset[str]]) -> list[frozenset[str]]:
     set_of: dict[str, set[str]] = {}
     for members in sets:
         touched = {id(found): found for sid in members if (found := set_of.get(sid)) is not None}
-        whole = max(touched.values(), key=len, default=set[str]())  # the smaller ones move: few moves in all
+        whole = max(touched.values(), key=len, default=set[str]())  # merging into the largest is cheapest
         for part in (members, *touched.values()):
             if part is not whole:
                 whole |= part
@@ -162,7 +162,7 @@ def _conflicts(rules: Collection[Rule], nodes: Collection[str]) -> dict[str, str
 
 
 def _partners(together: Collection[ResourceAffinity]) -> list[tuple[frozenset[str], list[ResourceAffinity]]]:
-    """Return the resources that must share a node, each time with the rules that say so."""
+    """Return each set of resources that must share a node, with the rules that require it."""
     joined = _joined(rule.resources for rule in together)
     number_of = {sid: number for number, members in enumerate(joined) for sid in members}
     rules = defaultdict[int, list[ResourceAffinity]](list)

@@ -67,7 +67,7 @@ LOGGED: Mapping[str, Severity] = {
 
 
 def sentence(event: Event) -> str:
-    """Return an event in words. One without its own sentence is shown with its facts."""
+    """Return an event in words. An event without a template is shown as its kind and facts."""
     facts = {key: _shown(value) for key, value in event.facts.items()}
     try:
         return _SENTENCES[event.kind].format_map(facts)

@@ -23,9 +23,9 @@ class Timing:
     silence: float = 3.0
     """The time after which a node that no other node hears is fenced."""
     qdevice: float = 3.6
-    """The time for which a node may rely on the QDevice's vote after another one got it.
+    """The time for which a node may still rely on the QDevice's vote after another node got the vote.
 
-    The store waits so long before it counts a new vote.
+    The store waits this long before it counts a new vote.
     """
 
     def __post_init__(self) -> None:
@@ -44,8 +44,8 @@ class Timing:
 def times(usual: Timing, *, fast: bool, armed: float | None) -> Timing:
     """Return the times for a node's next heartbeat. ``armed`` is the timeout of its armed watchdog.
 
-    Set a shorter timeout of the watchdog before this call. Set a longer one only when the watchdog is armed
-    again, with ``Lease.watchdog``.
+    If the watchdog's timeout gets shorter, set it before this call. If it gets longer, set it only when the
+    watchdog is next armed, to ``Lease.watchdog``.
     """
     timing = FAST if fast else usual
     if armed is None:

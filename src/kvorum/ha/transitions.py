@@ -21,7 +21,7 @@ from kvorum.ha.waits import Cause
 
 NO_REPLICA = "No other node that is online has a complete replica of its disks."
 RETRY_SECONDS, MAX_RETRY_SECONDS = 10, 600
-"""Seconds before a failed move is repeated. The first value doubles after each failure, up to the second."""
+"""The first and the longest delay before a failed move is retried. It doubles after each failure."""
 
 
 def step(round: Round, sid: str) -> None:
@@ -38,7 +38,7 @@ def step(round: Round, sid: str) -> None:
 
 
 def wanted(round: Round, sid: str) -> State:
-    """Return the state that leads to the administrator's request."""
+    """Return the next state for the administrator's request: ``started`` or ``request_stop``."""
     request = round.resources[sid].request
     return State.STARTED if request is Request.STARTED else State.REQUEST_STOP
 

@@ -1,6 +1,6 @@
 """Names what an HA resource waits for.
 
-A resource waits if it is not as it was requested, and no command for it is running.
+A resource waits if it is not in its requested state, and no command for it is running.
 """
 
 from __future__ import annotations
@@ -13,23 +13,23 @@ class Cause(StrEnum):
     """What a resource waits for."""
 
     AWAY = "away"
-    """Its node is not in the cluster, and not yet lost."""
+    """The resource's node is not a member, but does not count as lost yet."""
     FENCING = "fencing"
-    """It may still run on its lost node."""
+    """The guest may still run on its lost node."""
     UNPROTECTED = "unprotected"
-    """HA did not protect it on its lost node, so an administrator has to say that the node is off."""
+    """HA did not protect the guest on its lost node, so an administrator must confirm that node is off."""
     RETURNING = "returning"
-    """A node that has newer data of it is starting."""
+    """A node that has newer data of the guest is starting."""
     RULES = "rules"
-    """No node that its rules allow is online."""
+    """No node that the resource's rules allow is online."""
     REPLICA = "replica"
-    """No online node has a complete replica of its disks."""
+    """No online node has a complete replica of the guest's disks."""
     MAINTENANCE = "maintenance"
-    """Its node is in maintenance, and no other may run it."""
+    """The resource's node is in maintenance, and no other node may run the resource."""
     RETRY = "retry"
-    """Its move failed and is tried again later."""
+    """The resource's move failed, and HA retries it later."""
     AGENT = "agent"
-    """The LRM of its node does not work."""
+    """The LRM of the resource's node does not work."""
     ERROR = "error"
     """An administrator has to find the cause of a failure."""
 
@@ -39,7 +39,7 @@ class Wait:
     """What a resource waits for, and until when if that is known."""
 
     cause: str
-    """A ``Cause``, or that of a later version."""
+    """A ``Cause``, or an unknown cause from a later version of Kvorum."""
     sentence: str
     until: int | None = None
     """Unix seconds."""

@@ -110,7 +110,7 @@ class GuestAgent:
             self._changed.set()
 
     async def _talk(self, link: Link) -> None:
-        # What an earlier LRM granted, and why it ended, says nothing about this one.
+        # The grant of an earlier LRM process, and its reason for ending, do not apply to this process.
         self._agent, self._grant, self._released = Agent(self._store.node), Grant(0.0), False
         listening = asyncio.create_task(self._listen(link))
         try:
@@ -147,7 +147,7 @@ class GuestAgent:
         resources = self._facts.resources()
         running = {sid_of(vmid) for vmid in self._guests.running()}
         if self._agent.leaving is not None:
-            running |= self._jobs.keys()  # one that has ended may still be replicated
+            running |= self._jobs.keys()  # a guest that has stopped may still be replicating
         if self._grant.leaving and self._agent.leaving is None:
             self._agent = decisions.leave(self._agent, self._grant.leaving, self._facts.shutdown_policy())
         needed = decisions.needs_lease(self._agent, status, running)
@@ -172,7 +172,7 @@ class GuestAgent:
         await self._report(needed, running - resources.keys())
 
     def _is_final(self) -> bool:
-        """Return whether the store has confirmed the manager's record. If not, ask it."""
+        """Return whether the store has confirmed the manager's record. If not, request that."""
         record = Expect.as_read(MANAGER_STATUS, self._store.read(MANAGER_STATUS))
         if self._final != record and (self._confirming is None or self._confirming.done()):
             self._confirming = asyncio.create_task(self._confirm(record), name="HA: confirm the record")
@@ -255,7 +255,7 @@ class GuestAgent:
         )
 
     async def _report(self, needed: bool, others: Collection[str]) -> None:
-        """Publish the state of this LRM when it changes, and repeatedly.
+        """Publish the state of this LRM when it changes, and otherwise every ``REPORT_S`` seconds.
 
         ``others`` has the guests that run here outside of HA.
         """
@@ -283,14 +283,14 @@ class GuestAgent:
 
 
 def _extended(before: Grant, now: Grant) -> Grant:
-    """Return the earlier grant with the present end, because a longer lease alone changes nothing."""
+    """Return ``before`` with the new ``until``, so that a comparison ignores a mere lease extension."""
     return msgspec.structs.replace(before, until=now.until) if before.until and now.until else before
 
 
 def _strays(
     node: str, status: ManagerStatus, resources: Mapping[str, Resource], running: set[str]
 ) -> list[Job]:
-    """Return jobs that stop guests which run here but belong to another node, since it may start them."""
+    """Return jobs that stop the guests that run here but belong to another node, which may start them."""
     return [
         Job(Action.STOP, sid, "", timeout=0)
         for sid in sorted(running & resources.keys())

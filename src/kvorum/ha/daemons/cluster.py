@@ -70,11 +70,11 @@ def wants_short_times(store: Store) -> bool:
 
 
 class DeviceVote:
-    """Since when this side has had a majority only with the quorum device's vote."""
+    """Tracks since when this partition has needed the quorum device's vote for its majority."""
 
     def __init__(self) -> None:
         self.since: float | None = None
-        """The time since when no other node can rely on that vote, or ``None``."""
+        """The time from which no node outside this partition can rely on that vote, or ``None``."""
         self._version = 0
 
     def see(self, membership: Membership, ballot: Ballot, now: float) -> None:

@@ -1,8 +1,8 @@
 """pve-ha-crm: decides for the whole cluster what happens to its resources.
 
-It runs on every node. The one on the online node with the lowest id decides, once a second while there are
-resources. Each round writes all its decisions in one transaction, which expects the state that they were
-based on. So two managers that decide at the same time do no harm.
+The daemon runs on every node, but only the one on the online node with the lowest id decides, once a second
+while there are resources. Each round writes all its decisions in one transaction, which expects the state
+that they were based on. So two managers that decide at the same time do no harm.
 """
 
 from __future__ import annotations
@@ -102,7 +102,7 @@ class Crm:
                         await self._changed.wait()
 
     def _pause(self) -> float:
-        """Return the seconds until the next round. There are fewer while guests wait for a lost node."""
+        """Return the seconds until the next round. The pause is shorter while a node is being fenced."""
         lost = records.versions(self._store)
         return min(LOST_S, self._timing.interval) if lost else self._timing.interval
 
@@ -153,7 +153,7 @@ class Crm:
         return frozenset(member.name for member in self._store.membership.members if member.online)
 
     def _leads(self) -> bool:
-        """Return whether this node's manager decides, because no online node with a lower id has one."""
+        """Return whether this node's manager decides, because no online node with a lower id runs a CRM."""
         membership = self._store.membership
         if not membership.quorate:
             return False
@@ -259,7 +259,7 @@ class Crm:
     ) -> tuple[list[Operation], list[Expect], list[Event]]:
         """Return the store's transaction, and further events to report when it is written.
 
-        Without operations, there is nothing to write.
+        The list of operations is empty if there is nothing to write.
         """
         store, operations, events = self._store, list[Operation](), list[Event]()
         expected = {FILE, *(records.path(node) for node in {*what.fence, *what.record_versions})}
@@ -292,7 +292,7 @@ class Crm:
 
 
 def _known(lost: Mapping[str, Lost]) -> dict[str, bool]:
-    """Return what is worth a new report at once: the nodes, and whether the end of their guests is known."""
+    """Return for each lost node whether its reset time is known. A change of this is reported at once."""
     return {node: each.certain is not None for node, each in lost.items()}
 
 

@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 log = logging.getLogger(__name__)
 
 PORT = 5414
-"""UDP. The store's datagrams use 5413."""
+"""The UDP port of heartbeats. The store's datagrams use 5413."""
 _NONCE_BYTES = 12
 _DATAGRAM_BYTES = 65536
 _BATCH = 256

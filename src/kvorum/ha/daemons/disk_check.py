@@ -1,7 +1,7 @@
 """Checks whether this node's system disk still accepts writes.
 
-A node whose system disk hangs or has become read-only may remain a member for long, but can neither start nor
-stop guests. Another process does the writes, so the LRM itself never waits for the disk.
+A node whose system disk hangs or has become read-only may remain a member for a long time, but can neither
+start nor stop guests. Another process does the writes, so the LRM itself never waits for the disk.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class DiskCheck:
             self._task = asyncio.create_task(self._write(), name="disk check")
 
     def rest(self) -> None:
-        """Record that nothing is checked now, so that the time without a write does not count."""
+        """Pause the check, so that the time without a write does not count as a failure."""
         self._begun, self._succeeded = None, self._clock()
 
     async def close(self) -> None:

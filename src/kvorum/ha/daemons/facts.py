@@ -81,7 +81,7 @@ class GuestFacts:
         return found
 
     def total(self, resources: Iterable[str]) -> Usage:
-        """Return what several guests may use in total."""
+        """Return the sum of the guests' configured CPUs and memory."""
         sizes = [self._sizes.of(vmid_of(sid), file) for sid, (_, file) in self.homes(resources).items()]
         return Usage(sum(size.cpus for size in sizes), sum(size.memory for size in sizes))
 

@@ -36,7 +36,7 @@ def devices_of(store: Store, node: str) -> list[list[FenceDevice]]:
 async def switch(store: Store, node: str, action: str) -> str:
     """Switch a node ``off`` or ``on``, and return the devices that did it.
 
-    Raises ``KvorumError`` with the errors of all levels if none succeeded.
+    Raises ``KvorumError`` with the errors of all levels if no level succeeded.
     """
     failures = []
     for level in devices_of(store, node):

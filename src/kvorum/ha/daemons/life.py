@@ -15,11 +15,11 @@ from kvorum.ha.ballots import Ballot
 from kvorum.ha.heartbeat import Incarnation
 
 BOOTS = "ha-boots.json"
-"""This file is in the node's state directory, so it survives a reboot."""
+"""The file with the latest boot number. It is in the node's state directory, so it survives a reboot."""
 BALLOTS = "ha-ballots.json"
-"""This file is in the same directory."""
+"""The file with the ballots in use. It is also in the state directory."""
 RUN = "ha-lrm.json"
-"""This file is in /run, so it is lost at a reboot."""
+"""The file with the daemon's latest run. It is in /run, so it is lost at a reboot."""
 
 T = TypeVar("T")
 
@@ -49,7 +49,7 @@ class Run(msgspec.Struct, frozen=True):
 
 
 def begin(state: Path, run: Path) -> Run:
-    """Begin another run and return it, with the state of the previous one. Blocks for the disk.
+    """Record and return a new run, which inherits the previous run's lease. Blocks on disk I/O.
 
     The number of a boot is at least the boot's time in Unix seconds. So it also grows if the disk is
     read-only or new.
@@ -67,7 +67,7 @@ def begin(state: Path, run: Path) -> Run:
 
 
 def keep(run: Path, what: Run) -> None:
-    """Write what the next run has to know. ``run`` is in memory. Raises ``OSError``."""
+    """Write what the next run has to know. ``run`` is a directory on tmpfs. Raises ``OSError``."""
     draft = run / f"{RUN}.new"
     draft.write_bytes(msgspec.json.encode(what))
     draft.replace(run / RUN)

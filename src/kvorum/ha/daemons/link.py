@@ -1,7 +1,7 @@
-"""The Unix socket of pve-ha-lrm, through which pvedaemon and pve-ha-crm of the same node communicate with it.
+"""The Unix socket of pve-ha-lrm, through which pvedaemon and pve-ha-crm of the same node talk to the LRM.
 
-Messages are JSON, one in each line. All times are seconds of CLOCK_MONOTONIC, which is the same for all
-processes of a node.
+Messages are JSON, one per line. All times are seconds of CLOCK_MONOTONIC, which is the same for all processes
+of a node.
 
     async with connected(path) as link:
         link.send(Need(True))
@@ -36,7 +36,7 @@ class Need(msgspec.Struct, frozen=True, tag="need"):
     version: int = 0
     """The version of the newest file on which pvedaemon acts."""
     frozen: bool = False
-    """The manager leaves this node's resources alone, so the LRM may end."""
+    """Whether the manager leaves this node's resources alone, so that the LRM may end."""
     final: bool = True
     """Whether the watchdog may be disarmed if no lease is needed (``agent.may_disarm``)."""
 
@@ -50,7 +50,7 @@ class Grant(msgspec.Struct, frozen=True, tag="grant"):
 
     until: float
     version: int = 0
-    """The store's state up to this version is final."""
+    """The version up to which the store's state is final."""
     leaving: Leaving | None = None
     """Why the LRM has to end. It ends as soon as the manager leaves the node's resources alone."""
     reason: str = ""

@@ -96,7 +96,7 @@ class Lrm:
         self._managers: set[Link] = set()
         self._changed = asyncio.Event()
         self._said = asyncio.Event()
-        """Set when pvedaemon has sent what it needs."""
+        """Set when pvedaemon has sent a ``Need`` message."""
         self._background: dict[str, asyncio.Task[None]] = {}
         self._record = Memo(parse_record)
         self._received = deque[bytes](maxlen=128)
@@ -151,7 +151,7 @@ class Lrm:
         self._watchdog = None
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Communicate with pvedaemon or pve-ha-crm until it has gone. Its last message remains valid."""
+        """Serve pvedaemon or pve-ha-crm until the client disconnects. Its last ``Need`` stays in effect."""
         link = Link(reader, writer)
         self._links.add(link)
         try:
@@ -222,7 +222,7 @@ class Lrm:
         if self._liveness is not None:
             self._liveness, self._cluster = None, None
             self._datagrams.close()
-            # The next heartbeats begin at 1 again. In the same life, the CRMs would take them for old ones.
+            # Heartbeat numbers restart at 1. Without a new incarnation, the CRMs would drop them as old.
             self._run = life.begin(self._paths.state, self._paths.run)
         self._guard()
         self._tell()

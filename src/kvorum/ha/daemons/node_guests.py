@@ -18,7 +18,7 @@ from kvorum.replication.runner import Runner
 from kvorum.storage import Storages
 
 STOP_S = 60
-"""Seconds that a guest has to shut down if its ``startup`` has no time."""
+"""Seconds that a guest has to shut down if its ``startup`` option has no ``down`` value."""
 
 REPLICATE_S = 300.0
 """Seconds for which a node's shutdown waits for a guest's last replication."""
@@ -69,7 +69,7 @@ class NodeGuests:
             try:
                 async with asyncio.timeout(REPLICATE_S):
                     if "pid" in runner.status(job.id):
-                        await runner.run(job.id, log.line)  # it began before the guest was off
+                        await runner.run(job.id, log.line)  # this run began before the guest was off
                     await runner.run(job.id, log.line)
             except (KvorumError, TimeoutError) as error:
                 log.warn(f"The replica of VM {vmid} on node '{job.target}' is not up to date: {error}")

@@ -1,6 +1,6 @@
 """Reads and writes fencing records in the store: ``ha/fence/NODE``, each a JSON object.
 
-Takeovers expect a record's version in the store, and heartbeats name it.
+A takeover's transaction expects the record's version, and heartbeats report the version that a node obeys.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Finds the nodes that can continue a guest from a replica, and writes such a takeover."""
+"""Finds the nodes that can start a guest from a replica, and builds the transaction for such a takeover."""
 
 from __future__ import annotations
 
@@ -52,13 +52,13 @@ class ReplicaFacts:
         record = failover.read(self._store, vmid)
         if record is not None and not record.settled:
             found.setdefault(record.target, record.at)
-            found[record.source] = math.inf  # it still has the disks that the configuration names
+            found[record.source] = math.inf  # the source still has the disks that the configuration names
         else:
             found.pop(file.path.split("/")[1], None)  # the guest's own node has its disks
         return found
 
     def needs(self, vmid: int, file: File) -> Needs | None:
-        """Return what a replica of the guest must contain, or ``None`` if every node has its disks."""
+        """Return what a replica of the guest must contain, or ``None`` if all nodes can access its disks."""
         storages = self._store.read(STORAGES)
         shared = self._shared.of(storages.text if storages is not None else "")
         return self._needs.of(vmid, _Read(file, shared))
@@ -77,8 +77,8 @@ class ReplicaFacts:
     ) -> tuple[list[Operation], Failover | None]:
         """Return the operations that give a guest with local disks to another node.
 
-        The record is ``None`` if no replica is used. ``last_sign`` is the time of the lost node's last
-        heartbeat, in Unix seconds.
+        The returned failover record is ``None`` if no replica is used. ``last_sign`` is the time of the lost
+        node's last heartbeat, in Unix seconds.
         """
         vmid = vmid_of(what.sid)
         record, needs = failover.read(self._store, vmid), self.needs(vmid, file)
@@ -119,7 +119,7 @@ def _from_replica(
 ) -> tuple[list[Operation], Failover]:
     """Return the operations that give a guest to a node with a replica, and the record of the failover.
 
-    The configuration is locked until that node has given the guest the replica's disks.
+    The configuration stays locked until that node has switched the guest to the replica's disks.
     """
     vmid = vmid_of(what.sid)
     record = Failover(

@@ -12,8 +12,8 @@ from kvorum.store import File, Operation, Rename, Write
 def operations(file: File, what: Takeover) -> list[Operation]:
     """Return the operations that move the configuration in ``file``.
 
-    A lock of an operation that ended with the node is removed. Others stay: the new node completes or undoes
-    their operation before it starts the guest.
+    The lock is removed if its operation ended with the lost node. Other locks stay: the new node completes or
+    undoes their operation before it starts the guest.
     """
     target = config_path(what.target, vmid_of(what.sid))
     found: list[Operation] = [Rename(file.path, target)]

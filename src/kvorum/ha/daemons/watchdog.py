@@ -42,7 +42,7 @@ class Watchdog(ABC):
 
     @abstractmethod
     def shorten(self, seconds: int) -> None:
-        """Make it fire ``seconds`` after the last feeding. ``timeout`` then has the time that the driver set.
+        """Set the timeout to ``seconds``. ``timeout`` then has the value that the driver actually set.
 
         Raises ``OSError``.
         """
@@ -53,11 +53,14 @@ class Watchdog(ABC):
 
     @abstractmethod
     def close(self) -> None:
-        """Disarm it, so that nothing resets the node any more."""
+        """Disarm the watchdog, so that nothing resets the node any more."""
 
     @abstractmethod
     def leave_armed(self) -> None:
-        """Let it reset the node, unless a process opens and feeds it within ``timeout`` seconds."""
+        """Close the watchdog but leave it armed.
+
+        It resets the node unless a process opens and feeds it within ``timeout`` seconds.
+        """
 
 
 def open_watchdog(path: str, seconds: int) -> Watchdog:

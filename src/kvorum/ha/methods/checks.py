@@ -1,4 +1,4 @@
-"""Checks whether HA can manage a guest, and what limits it."""
+"""Checks whether HA can manage a guest, and finds warnings about the guest's protection."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def check_rules(store: Store, before: Draft, after: Draft) -> None:
 
 
 def warnings(store: Store, files: Draft, sid: str, home: str) -> list[str]:
-    """Return what limits HA for a resource that it manages, as sentences."""
+    """Return warnings about the limits of HA's protection for a resource, as sentences."""
     nodes = store.membership.nodes
     found = _votes(store)
     if not targets(sid, home, files.constraints(nodes), nodes):

@@ -25,7 +25,7 @@ _FLAGS = frozenset({"failback", "restricted", "nofailback", "strict", "disable"}
 
 
 def resource_id(text: str) -> str:
-    """Return a resource's id. A number alone is a VM's. Raises ``ValueError``."""
+    """Return a resource id such as ``vm:100``. A bare number means a VM. Raises ``ValueError``."""
     type, _, id = text.rpartition(":")
     if type not in ("", "vm", "ct"):
         raise ValueError(f"'{text}' is not an HA resource; write for example vm:100 or 100")
@@ -76,7 +76,7 @@ class Update(Comment):
 
 
 def settings(p: Parameters, *names: str) -> dict[str, str]:
-    """Return the given parameters out of ``names`` in the files' format, without empty ones."""
+    """Return the parameters in ``names`` that are set and not empty, in the format of the HA files."""
     return {name: value for name, value in _given(p, names).items() if value}
 
 
@@ -101,7 +101,7 @@ def _text(value: object) -> str:
 
 
 def row(section: Section, **own: object) -> Row:
-    """Return a section for clients, with numbers and booleans instead of texts."""
+    """Return a section as an API row, with numbers and booleans converted from their strings."""
     values: Row = dict(own)
     for key, text in section.options.items():
         values[key] = _value(key, text)

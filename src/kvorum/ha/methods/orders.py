@@ -127,7 +127,10 @@ async def arm(ctx: Context, p: NoParameters) -> None:
 
 
 async def _move(ctx: Context, p: Target, how: State) -> Moving:
-    """Order a move, unless a rule keeps the resource apart from one on the target, which is returned."""
+    """Order a move, unless a rule keeps the resource apart from one on the target.
+
+    The answer lists the resources that block the move, or those that move along.
+    """
     check_node(p.node, ctx.store.membership.nodes)
     read(ctx.store).resources.find(p.sid)
     need_daemons(ctx.store)

@@ -81,9 +81,9 @@ class Change(Update, RulePath):
 @method("GET", "/cluster/ha/rules", permission=AUDIT,
         commands=(Command("ha-manager rules config"), Command("ha-manager rules list")))  # fmt: skip
 async def rules(ctx: Context, p: Rules) -> list[Row]:
-    """Get HA rules. One that HA can't obey has the reason in 'kvorum-trouble'.
+    """Get HA rules. A rule that HA can't follow has the reason in 'kvorum-trouble'.
 
-    An HA group with resources is listed as the node rule that it stands for; 'kvorum-group' has its name.
+    An HA group with resources is listed as the equivalent node rule, with the group's name in 'kvorum-group'.
     """
     wanted = _resource(p.resource) if p.resource else ""
     files = read(ctx.store)

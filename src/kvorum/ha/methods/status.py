@@ -70,9 +70,9 @@ class GuestFate(TypedDict):
 
     vmid: int
     target: NotRequired[str]
-    """The node where it starts. Without one, it stays off."""
+    """The node where the guest starts. Missing if the guest stays off."""
     cause: NotRequired[str]
-    """Why it stays off, or what its target lacks."""
+    """Why the guest stays off, or what its target lacks."""
     reason: NotRequired[str]
     """The cause as a sentence."""
 
@@ -114,7 +114,10 @@ async def outlook(ctx: Context, p: NoParameters) -> list[NodeOutlook]:
 
 
 def _majority_without(shape: Shape, node: str) -> bool:
-    """Return whether the others have more than half of all votes, which HA needs whatever Corosync allows."""
+    """Return whether the other nodes have more than half of all votes.
+
+    HA needs such a majority even if Corosync's options grant quorum with fewer votes.
+    """
     plain = replace(shape, rules=Rules(), expected=None)
     return holds(plain, plain.here - {node}, device=plain.device_here)
 
@@ -157,7 +160,7 @@ def _full(store: Store) -> Row:
 
 
 def _record(store: Store) -> dict[str, Any]:
-    """Return ha/manager_status as it is written. Raises ``KvorumError`` if it can't be read."""
+    """Return ha/manager_status as plain JSON data. Raises ``KvorumError`` if it can't be read."""
     read_status(store)
     file = store.read(status_file.FILE)
     record: dict[str, Any] = json.loads(file.text or "{}") if file is not None else {}

@@ -26,7 +26,7 @@ REST_SECONDS = 500
 """Seconds for which the cluster is observed after the last command."""
 END_SECONDS = 10_000
 SILENCE, RESET, FENCED = 3, 10, 12
-"""Seconds without contact until a node is given up, resets itself, and has certainly done so."""
+"""Seconds without contact until a node counts as lost, resets itself, and has certainly been reset."""
 
 _MEBIBYTE = 1 << 20
 Event = dict[str, Any]

@@ -42,16 +42,16 @@ WORDS: Mapping[str, Mapping[str, str | Collection[str]]] = {
     "skip_round": {"daemon": ("crm", "lrm"), "rounds?": "number"},
     "set_version": {"node": "node", "version": ()},
 }
-"""Each command's words with their kinds or possible values. A word with ``?`` may be missing."""
+"""Each command's arguments, with their kinds or allowed values. A trailing ``?`` marks an optional one."""
 
 
 def read_command(
     where: str, data: object, nodes: Collection[str], services: set[str], notes: list[str]
 ) -> dict[str, Any]:
-    """Return a command with its words in the right types. Raises ``WrongScenario``.
+    """Return a command with its arguments checked and converted. Raises ``WrongScenario``.
 
-    ``services`` has the resources that are known by then, and is updated. ``notes`` gets a sentence for each
-    word that is ignored.
+    ``services`` has the resources that exist at this point of the scenario, and is updated. ``notes`` gets a
+    sentence for each argument that is ignored.
     """
     told = Fields(where, data)
     op = told.text("op", choices=WORDS)
@@ -99,7 +99,7 @@ def _word(
 
 
 def checked_sid(where: str, sid: str) -> str:
-    """Return a resource's id. Raises ``WrongScenario`` if it is none."""
+    """Return ``sid`` if it is a valid resource id. Raises ``WrongScenario`` otherwise."""
     kind, _, number = sid.partition(":")
     if kind not in ("vm", "ct", "fa") or not (number.isascii() and number.isdigit()):
         raise WrongScenario(f"{where}: '{sid}' is no resource. Write an id such as vm:100.")

@@ -98,7 +98,7 @@ class Disks:
                 self._world.fail(f"{sid} is given to {target}, which has neither its disks nor a replica")
 
     def settle(self, host: Host, sid: str) -> None:
-        """Give a guest the disks of its replica on its new node."""
+        """Switch a guest to the disks of its replica on its new node."""
         if sid in self.waiting:
             self._turn_round(sid, self.waiting.pop(sid), host.name)
             number = int(self.volumes[sid].rpartition("-")[2]) + 1

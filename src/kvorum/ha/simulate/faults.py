@@ -13,7 +13,7 @@ from kvorum.ha.simulate.walk import Shape, World
 from kvorum.ha.timing import Timing
 
 PAUSES = (1.0, 4.0, 12.0, 45.0)
-"""The seconds between two failures. The longest pause allows a check of the guests."""
+"""The possible pauses between two failures, in seconds. Only the longest lets ``World.check`` apply."""
 
 
 def walk(seed: int, seconds: float, shape: Shape, timing: Timing | None = None) -> World:

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
 SCENARIO = "The scenario"
-"""The name of the whole in sentences."""
+"""The name of the top-level object in error messages."""
 
 
 class WrongScenario(ValueError):
@@ -18,7 +18,7 @@ class Fields:
     """The fields of one part of a scenario. A field that is ``null`` counts as missing."""
 
     def __init__(self, where: str, value: object) -> None:
-        """``where`` names the part in sentences. Raises ``WrongScenario`` if it is no object."""
+        """``where`` names the part in errors. Raises ``WrongScenario`` if ``value`` is not an object."""
         if not isinstance(value, Mapping):
             raise WrongScenario(f"{where} is {_shown(value)}. Write an object with names and values.")
         self.where = where
@@ -28,7 +28,7 @@ class Fields:
         return iter(self.values)
 
     def unknown(self, *known: str) -> list[str]:
-        """Return a sentence for each field that nothing reads."""
+        """Return a sentence for each field that is not in ``known``."""
         names = ", ".join(known)
         return [
             f"{self.where} has an unknown field '{each}', which is ignored. Known are {names}."
@@ -37,17 +37,17 @@ class Fields:
         ]
 
     def has(self, name: str) -> bool:
-        """Return whether the field is there."""
+        """Return whether the field is present."""
         return name in self.values
 
     def any(self, name: str) -> Any:
-        """Return a field of any type, which must be there."""
+        """Return a required field of any type."""
         if name not in self.values:
             raise WrongScenario(f"{self.where} has no '{name}'. Add it.")
         return self.values[name]
 
     def text(self, name: str, default: str | None = None, choices: Collection[str] = ()) -> str:
-        """Return a text. Without a ``default``, it must be there. ``choices`` limits it."""
+        """Return a string field, which is required without a ``default``. ``choices`` limits its values."""
         found = default if default is not None and name not in self.values else self.any(name)
         if not isinstance(found, str) or (choices and found not in choices):
             hint = f"Choose one of {', '.join(sorted(choices))}." if choices else "Write a text."
@@ -55,7 +55,7 @@ class Fields:
         return found
 
     def number(self, name: str, default: float | None = None) -> float:
-        """Return a number from 0 on, which may also be written as a text."""
+        """Return a field as a number of 0 or more. The number may also be written as a string."""
         found = default if default is not None and name not in self.values else self.any(name)
         return number(f"{self.where}: '{name}'", found)
 
@@ -64,7 +64,7 @@ class Fields:
         return bool(self.number(name, float(default)))
 
     def part(self, name: str) -> Fields:
-        """Return an object in this one. It is empty if it is missing."""
+        """Return a nested object, or an empty one if the field is missing."""
         where = name if self.where == SCENARIO else f"{self.where}, {name}"
         return Fields(where, self.values.get(name, {}))
 
@@ -77,7 +77,7 @@ class Fields:
 
 
 def number(where: str, value: object) -> float:
-    """Return a number from 0 on. Raises ``WrongScenario``."""
+    """Return ``value`` as a number of 0 or more. Raises ``WrongScenario``."""
     try:
         found = float(value) if isinstance(value, str | int | float) else math.nan
     except ValueError:

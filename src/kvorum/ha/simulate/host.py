@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 START_SECONDS = (0.0, 0.0, 15.0)
-"""The longest time from the start of Corosync and the store to that of the HA daemons, one of these."""
+"""Limits for the delay of the HA daemons after Corosync and the store have started. Each boot picks one."""
 
 
 @dataclass(slots=True, eq=False)
@@ -92,7 +92,7 @@ class Host:
         return self.fast or self.timeout <= FAST.watchdog
 
     def present(self) -> set[str]:
-        """Return the guests whose process is here. Those that leave are paused."""
+        """Return the guests whose process is here. This includes those paused for a migration."""
         if not self.world.moving:
             return self.running
         return self.running | {sid for sid, source in self.world.moving.items() if source == self.name}
@@ -261,14 +261,14 @@ class Host:
         elif job.action is Action.STOP:
             self.running.discard(job.sid)
         elif disks is not None and job.sid in disks.waiting:
-            return lrm.finish(agent, job, False, resources)  # it is locked until it has its new disks
+            return lrm.finish(agent, job, False, resources)  # the guest is locked until it has its new disks
         else:
             self._migrate(job)
             return agent
         return lrm.finish(agent, job, True, resources)
 
     def _use_replica(self, disks: Disks, sid: str) -> None:
-        """Give a guest the disks of its replica on this node. It starts when that is written."""
+        """Switch a guest to its replica's disks on this node. The guest starts after the commit."""
         life, version = self.life, self.files().homes[sid].version
 
         def written(done: bool) -> None:
@@ -327,7 +327,7 @@ class Host:
             now=self.world.now,
         )
         decisions = decide(files.status, facts)
-        if disks is not None and files is self.world.store.files:  # others can't be written
+        if disks is not None and files is self.world.store.files:  # only current decisions can commit
             disks.check_choices(decisions.takeovers, view.members)
         self.world.orders.clear()
         self._decided, self._nodes = basis, nodes

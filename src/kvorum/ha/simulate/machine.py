@@ -21,11 +21,11 @@ class Machine:
     agent: Agent | None = None
     running: set[str] = field(default_factory=set)
     member_until: float = 0.0
-    """The time at which it last belonged to the majority."""
+    """The time at which the node last belonged to the majority."""
     left: bool = False
     """Whether its LRM has ended in an orderly way, with no guest left."""
     restarted: bool = False
-    """Whether it was switched on after the manager had given it up."""
+    """Whether the node was switched on after the manager had begun to fence it."""
     readable: bool = True
     consistent: bool = True
     mode: Mode = Mode.ACTIVE
@@ -47,10 +47,11 @@ class Machine:
 
 
 class Failures:
-    """The failures of a test resource of type ``fa``, which its number defines.
+    """Makes actions on test resources of type ``fa`` fail, as encoded in the resource's number.
 
-    The digits after the first one say how many starts fail, how many moves fail, and whether a stop fails.
-    The sixth digit is the only node on which this happens (0: on all).
+    The second digit is the number of starts that fail, the third the number of moves that fail, and the
+    fourth whether a stop fails. The sixth digit limits the failures to the node whose name ends with it (0:
+    all nodes).
     """
 
     def __init__(self) -> None:

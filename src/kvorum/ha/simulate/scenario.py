@@ -42,7 +42,7 @@ class Scenario:
     status: ManagerStatus
     batches: tuple[tuple[Mapping[str, Any], ...], ...]
     sizes: Mapping[str, Usage] = field(default_factory=dict)
-    """The most that guests may use, including those that are added later."""
+    """The configured sizes of guests, including guests that are added later."""
     usages: Mapping[str, Usage] = field(default_factory=dict)
     notes: tuple[str, ...] = ()
     """What was ignored, as sentences."""

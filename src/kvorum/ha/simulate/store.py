@@ -1,8 +1,8 @@
 """Models the configuration store: one order of changes, membership views, and what each node sees.
 
 A change is committed while its node's view is quorate and complete. If a new view interrupts it, the change
-is committed in the next quorate view of a node that has it, which may be much later. Until then, these nodes
-may show it, so a node that remains without quorum may show a change that never happened.
+is committed in the next quorate view of a node that has it, which may be much later. Until then, the nodes
+that have the change may show it. So a node that remains without quorum may show a change that never happened.
 """
 
 from __future__ import annotations
@@ -96,7 +96,7 @@ class Store:
             self.shown[member] = carry_out(change, before, next(self._versions)) or before
 
     def form(self, view: View, lives: Mapping[str, int]) -> None:
-        """Begin a view. ``lives`` has the present lives of its members."""
+        """Begin a view. ``lives`` has the current boot number of each member."""
         for node in view.members:
             self.views[node] = view
             self.broken.discard(node)

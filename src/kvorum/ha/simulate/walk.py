@@ -36,9 +36,9 @@ BOUND_SECONDS = 35.0
 AGENT_SECONDS = (0.2, 6.0)
 """Seconds that a fence agent needs."""
 AGENT_FAILS = 0.3
-"""The probability that it fails."""
+"""The probability that a fence agent fails."""
 RESET_SECONDS = 12.0
-"""A node that was healthy for so many seconds must not be reset."""
+"""A node that was healthy for this many seconds must not be reset."""
 
 
 class Violation(AssertionError):
@@ -84,7 +84,7 @@ class World:
         for host in self.hosts.values():
             host.fast = shape.fast and not shape.device
         self.side = dict.fromkeys(names, 0)
-        """Nodes with the same number reach each other through Corosync. A negative number is alone."""
+        """Nodes with the same number reach each other through Corosync. A negative one isolates a node."""
         self.direct = dict.fromkeys(names, 0)
         """Nodes with the same number reach each other with direct heartbeats."""
         self.counts = Counter[str]()
@@ -104,7 +104,7 @@ class World:
         """The nodes that have the quorum device's vote."""
         self._device_since = 0.0
         self._believers: dict[str, float] = {}
-        """Until when nodes still believe to have it."""
+        """The time until which each node still believes that it has the quorum device's vote."""
         self._queue: list[tuple[float, int, Callable[[], None]]] = []
         self._order = itertools.count()
         self._generation = 0
@@ -246,7 +246,7 @@ class World:
             self.store.form(View(members, alone, self.now), lives)
 
     def _ask_device(self, groups: list[frozenset[str]]) -> None:
-        """Let the quorum device give its vote to one side. The other side believes in it for a while."""
+        """Let the quorum device give its vote to one side. The other side notices only after a delay."""
         side = self._device_side
         if not side or not any(group >= side for group in groups):
             winner = max(groups, key=lambda group: (len(group), self.chance.random()), default=frozenset())
@@ -290,7 +290,7 @@ class World:
             self.outages.append(self.now - since)
 
     def arrive(self, source: Host, target: str, sid: str) -> None:
-        """Let a migrated guest run on its target, if that can be reached and has a lease."""
+        """Let a migrated guest run on its target, if the target is reachable and has a lease."""
         if self.ready(target) and self.reaches(source, self.hosts[target]):
             self.start(self.hosts[target], sid)
 
@@ -320,7 +320,7 @@ class World:
     def run_fence_agent(self, source: Host, name: str, version: int, on_end: Callable[[bool], None]) -> None:
         """Let a node switch another one off, which takes some time and may fail.
 
-        It is cancelled if the fencing record is deleted, or if the node that runs it loses quorum.
+        The fence agent is cancelled if the fencing record is deleted, or if ``source`` loses quorum.
         """
         fails = self.chance.random() < AGENT_FAILS
 
@@ -411,7 +411,7 @@ class World:
                 raise Violation(self, f"{much}: {status}")
 
     def _keeps(self, node: str, members: frozenset[str]) -> bool:
-        """Return whether a node is heard and runs guests without Corosync. It then keeps its guests."""
+        """Return whether a node is not a member but is still heard and runs guests, so that it keeps them."""
         host = self.hosts[node]
         heard = any(self.reaches(host, self.hosts[name]) for name in members)
         return node not in members and heard and bool(host.running) and host.liveness is not None
