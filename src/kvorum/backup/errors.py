@@ -2,7 +2,7 @@
 
 KvorumError
 └── BackupError         500, a backup could not be made or restored
-    └── DamagedArchive  500, a file is no VMA archive, or not a whole one
+    └── DamagedArchive  500, a file is not a VMA archive, or is damaged or incomplete
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ from kvorum.core.errors import KvorumError
 
 
 class BackupError(KvorumError):
-    """A backup could not be made or restored. The sentence names it."""
+    """A backup could not be made or restored. The message names the backup."""
 
 
 class DamagedArchive(BackupError):
-    """A file is no VMA archive, or an incomplete one. The sentence says what is wrong with it."""
+    """A file is not a VMA archive, or is damaged or incomplete. The message says what is wrong with it."""

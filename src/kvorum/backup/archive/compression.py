@@ -25,7 +25,7 @@ _CHUNK_BYTES = 1 << 20
 
 
 class _Checked:
-    """A stream that raises each error with one sentence."""
+    """A stream that converts errors of reading and decompressing to ``BackupError`` or ``DamagedArchive``."""
 
     def __init__(self, read: Callable[[int], bytes | memoryview]) -> None:
         self._read = read
@@ -104,7 +104,7 @@ class PartWriter(Protocol):
 
 @contextlib.contextmanager
 def writer_of(compress: str, file: BinaryIO, threads: int = 1) -> Iterator[PartWriter]:
-    """Yields a writer that compresses parts into a file, by the suffix ``zst``, ``gz``, ``lzo`` or none.
+    """Yields a writer that compresses parts into a file. ``compress`` is ``zst``, ``gz``, ``lzo`` or empty.
 
     All data is written when the context ends without an error. ``threads`` is the number of threads (only
     zst).

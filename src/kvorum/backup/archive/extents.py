@@ -1,4 +1,4 @@
-"""Encodes and decodes extents of VMA archives: 512 bytes that list clusters, and their non-zero blocks."""
+"""Encodes and decodes VMA extents: a head of 512 bytes that lists clusters, then their non-zero blocks."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class ExtentWriter:
         self._blocks: list[bytes] = []
         self._count = 0
         self.zero_bytes = 0
-        """The size of all blocks that were left out."""
+        """The total size of the zero blocks, which are not stored."""
 
     def add(self, device: int, index: int, data: bytes | None) -> bytes | None:
         """Add a cluster. The last one of a device may be short, and ``None`` means all zero.
@@ -127,7 +127,7 @@ class ExtentHead:
 
 
 def _ones(mask: int) -> Iterator[tuple[int, int]]:
-    """Yield each sequence of set bits: the first one, and the one after the last."""
+    """Yield each run of set bits as a half-open range of bit numbers."""
     if mask == _WHOLE:
         yield 0, BLOCKS
         return

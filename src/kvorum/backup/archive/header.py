@@ -1,7 +1,7 @@
 """Encodes and decodes the header of VMA archives.
 
-It has 12288 bytes, followed by the blob buffer with all names and configurations. Numbers are big-endian,
-except for the length of a blob.
+The header has a fixed part of 12288 bytes, followed by the blob buffer with all names and configurations.
+Numbers are big-endian, except for the length of a blob.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ MOST_CONFIGS = 256
 MOST_DEVICES = 255
 MOST_BLOB_BYTES = 65535
 MOST_BLOBS_BYTES = 32 << 20
-"""More than all configurations and names can have together."""
+"""The size limit of the blob buffer. It exceeds the largest possible configurations and names together."""
 
 _START = struct.Struct(">4sI16sQ16sIII")
 _MD5 = slice(32, 48)
@@ -85,7 +85,7 @@ def render(header: Header) -> bytes:
 
 
 def whole_bytes(fixed: bytes) -> int:
-    """Return the size of the whole header from its first part. Raises ``DamagedArchive`` if it is no VMA."""
+    """Return the whole header's size from its fixed part. Raises ``DamagedArchive`` if that is invalid."""
     if not fixed:
         raise DamagedArchive("is empty: it was not written or copied completely")
     if fixed[: len(MAGIC)] != MAGIC:

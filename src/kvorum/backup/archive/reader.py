@@ -20,10 +20,10 @@ class Stream(Protocol):
 
 
 class Extent(NamedTuple):
-    """A part of the disks."""
+    """The disk data of one extent."""
 
     size: int
-    """The number of bytes that it represents. Those that are in no run are zero."""
+    """The number of disk bytes that the extent covers. Bytes outside its runs are zero."""
     runs: tuple[Run, ...]
 
 
@@ -84,9 +84,10 @@ class ArchiveReader:
 
 
 class _Seen:
-    """The clusters of a device that were found.
+    """Tracks which clusters of a device the archive has contained so far.
 
-    It has one bit for each, in pages, so that a false size in an archive does not use much memory.
+    The bitmap is allocated in pages on demand, so that a false device size in an archive does not use much
+    memory.
     """
 
     def __init__(self) -> None:

@@ -1,8 +1,8 @@
-"""Reads any part of the disks in an archive, without reading what is before it.
+"""Provides random access to the disks in an archive.
 
-This needs an archive that Kvorum has written: its extents have the clusters of all disks in order, 59 in
-each. So the place of a cluster is known without a search. Here, the range that an extent covers is called a
-window.
+This needs an archive that Kvorum has written, whose extents have the clusters of all disks in order, 59 per
+extent. So the position of a cluster is known without a search. The range that one extent covers is called a
+*window*.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class _Window(NamedTuple):
     data: bytes | bytearray
     """Empty if all bytes are zero."""
     runs: tuple[tuple[int, int], ...]
-    """Where data begins and ends. Everything else is zero."""
+    """The start and end offsets of the ranges with data. Everything else is zero."""
 
 
 def has_random_access(path: Path) -> bool:
@@ -174,7 +174,7 @@ class ArchiveWindows:
             self._count += -(-device.size_bytes // CLUSTER_BYTES)
 
     def _check_places(self, number: int, head: ExtentHead) -> None:
-        """Raise ``BackupError`` unless an extent has the clusters that its number says."""
+        """Raise ``BackupError`` unless an extent has the clusters that belong at its position."""
         for place, (_, device, index) in enumerate(head.entries, number * MOST_CLUSTERS):
             if self._firsts.get(device, -1) + index != place:
                 raise BackupError(NO_RANDOM_ACCESS)

@@ -20,11 +20,11 @@ from kvorum.backup.archive.seek_table import SeekTable
 MAGIC = b"\x28\xb5\x2f\xfd"
 THREADS = 2
 _LEVEL = 1
-"""Compresses twice as fast as level 3, zstd's default, and the result is 10 % larger."""
+"""The compression level. It is twice as fast as zstd's default of 3, and the result is 10 % larger."""
 _BLOCK_BYTES = 128 << 10
-"""The maximum size of a block, however small it is when compressed."""
+"""The maximum size of a decompressed block."""
 _MOST_BLOCKS = 32
-"""The number of blocks that are decompressed at once if a frame does not say that it has fewer."""
+"""The number of blocks that are decompressed at once, unless the frame declares a small content size."""
 _MOST_BYTES = _MOST_BLOCKS * _BLOCK_BYTES
 _SKIPPABLE = b"\x2a\x4d\x18"
 _SIZE_BYTES, _DICTIONARY_BYTES = (0, 2, 4, 8), (0, 1, 2, 4)
@@ -41,7 +41,7 @@ class _Piece(NamedTuple):
 
 @contextlib.contextmanager
 def reader_of(file: BinaryIO, threads: int = THREADS) -> Iterator[ZstdReader]:
-    """Decompress a file in advance of the reader, from its present position."""
+    """Yield a reader that decompresses a file from its current position, with read-ahead in threads."""
     with ThreadPoolExecutor(threads, "unzstd") as pool, ThreadPoolExecutor(1, "unzstd-long") as alone:
         reader = ZstdReader(file, pool, alone, threads + 1)
         try:
@@ -51,7 +51,7 @@ def reader_of(file: BinaryIO, threads: int = THREADS) -> Iterator[ZstdReader]:
 
 
 class ZstdReader:
-    """The content of a file. Whole frames are decompressed in parallel, pieces of a long one in order."""
+    """Decompresses a file: short frames in parallel, and the pieces of a long frame in order."""
 
     def __init__(
         self, file: BinaryIO, pool: ThreadPoolExecutor, alone: ThreadPoolExecutor, most: int
@@ -84,7 +84,7 @@ class ZstdReader:
             each.cancel()
 
     def _next(self) -> Future[bytes] | None:
-        """Return the next piece, which is being decompressed. Its result raises errors of reading."""
+        """Start to decompress the next piece, and return its future, which also raises read errors."""
         try:
             piece = next(self._pieces, None)
         except (EOFError, OSError, zstandard.ZstdError) as error:

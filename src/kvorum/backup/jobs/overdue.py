@@ -1,8 +1,9 @@
-"""Finds the guests without a backup that is as recent as their jobs should make it. Pure.
+"""Finds the guests whose last good backup is older than their job's schedule allows. Pure.
 
 The cluster's file ``backup-state.json`` has the start of each guest's last good backup, and the time since
-when a job covers the guest. A guest is overdue if a run of its job has passed since then, and its backup is
-older than the job's interval. The run has half of the interval to reach the guest, but at most 12 hours.
+when a job covers the guest. A guest is overdue if a run of its job was due after the later of these two
+times, and more than the job's interval has passed since that time. The run has a grace period to reach the
+guest: half of the interval, but at most 12 hours.
 """
 
 from __future__ import annotations

@@ -166,7 +166,7 @@ def _disks(config: GuestConfig) -> list[Row]:
 
 
 def _row(job: Section) -> Row:
-    """Returns a job's row. Some clients expect the defaults to be in it."""
+    """Returns a job's row. It includes the default mode and storage, which some clients expect."""
     row: Row = {"mode": BUILT_IN["mode"], "storage": DEFAULT_STORAGE}
     for key, text in job.options.items():
         if key in _FLAGS:

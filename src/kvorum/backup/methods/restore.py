@@ -68,7 +68,7 @@ class RestoreWork(Restoring):
 
 
 async def find_archive(ctx: Context, archive: str) -> Archive:
-    """Return a backup that the caller may read. Its storage has answered.
+    """Check that the caller may read a backup, activate its storage, and return its path or snapshot.
 
     Raises ``PermissionDenied`` and ``KvorumError``.
     """

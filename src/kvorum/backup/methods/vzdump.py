@@ -148,7 +148,8 @@ async def extract_config(ctx: Context, p: ExtractParameters) -> str:
 async def merged_options(ctx: Context, given: Mapping[str, object]) -> dict[str, object]:
     """Return the options with the node's and the storage's defaults.
 
-    Raises ``KvorumError`` if the given storage does not exist. The default one is not always needed.
+    Raises ``KvorumError`` if the given storage does not exist. A missing default storage is not an error,
+    because the backup may not need it.
     """
     configured = await asyncio.to_thread(ctx.service(DefaultsFile).read)
     found = {**BUILT_IN, "storage": DEFAULT_STORAGE, **configured}

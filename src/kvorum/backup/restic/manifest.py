@@ -34,12 +34,12 @@ class Piece(NamedTuple):
 
     @property
     def offset(self) -> int:
-        """Its place on the disk."""
+        """The piece's offset on the disk, in bytes."""
         return self.number * PIECE_BYTES
 
     @property
     def path(self) -> str:
-        """Its file in the snapshot."""
+        """The path of the piece's file in the snapshot."""
         return f"{self.device}/{self.number // PIECES_PER_FOLDER}/{self.number}"
 
 
@@ -56,7 +56,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
 
     version: int = VERSION
     generation: int
-    """One more than that of the backup on which this one is based. It is the time of new files."""
+    """The base backup's generation plus one, or 1. It is also the modification time of new files."""
     created: int
     configs: dict[_Name, str]
     disks: dict[_Name, Disk]
@@ -83,7 +83,10 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
             yield from (self.piece(device, at) for at, each in enumerate(disk.generations) if each != EMPTY)
 
     def to_read_back(self) -> Iterator[Piece]:
-        """Returns the new pieces, and a part of the unchanged ones, which may have been damaged since."""
+        """Returns the pieces to verify: all new ones, and a rotating share of the unchanged ones.
+
+        Unchanged pieces may have been damaged since they were written.
+        """
         for piece in self.pieces():
             if piece.generation == self.generation or (piece.number - self.generation) % SCRUB_CYCLE == 0:
                 yield piece
@@ -95,7 +98,7 @@ class DiskState(NamedTuple):
     size: int
     allocated: Iterable[Extent]
     changed: Iterable[Extent] | None
-    """The guest has written these extents since the base. It is ``None`` without a dirty bitmap."""
+    """The extents that the guest has written since the base backup, or ``None`` without a dirty bitmap."""
 
 
 class _Versioned(msgspec.Struct):

@@ -1,4 +1,4 @@
-"""Reads a backup in a repository at any place, through ``restic mount``. Blocks.
+"""Provides random access to a backup in a repository, through ``restic mount``. Blocks.
 
 restic checks the hash of all data that it returns.
 """
@@ -180,7 +180,7 @@ def _mounted(repository: Repository, place: Path, *options: str) -> Iterator[Non
                 raise repository.error(errors.read().decode(errors="replace"))
             yield
         finally:
-            restic.send_signal(signal.SIGINT)  # it removes its lock
+            restic.send_signal(signal.SIGINT)  # restic then removes its lock
             with contextlib.suppress(subprocess.TimeoutExpired):  # then it is killed with the worker
                 restic.communicate(timeout=END_S)
 

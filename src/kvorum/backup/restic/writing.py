@@ -1,7 +1,7 @@
 """Writes a data snapshot from disks that are served over NBD, and reads it back. Blocks.
 
-restic keeps a snapshot even if it could not read some files. So the snapshot is no backup until the daemon
-has added its record (``storage/restic/catalog.py``).
+restic keeps a snapshot even if it could not read some files. So the snapshot does not count as a backup until
+the daemon has added its record (``storage/restic/catalog.py``).
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from kvorum.storage.restic.repository import END_S, Repository, RepositoryLocked
 
 _UNREAD = -1
 _WARNED = 3
-"""restic's exit status if it has left out a file, but also if it has only sent lost data again."""
+"""restic's exit status if it skipped a file, and also if it only re-sent data that the repository lost."""
 
 
 class _Summary(msgspec.Struct):
@@ -41,7 +41,7 @@ class _Summary(msgspec.Struct):
     snapshot_id: str
     data_added: int
     data_added_packed: int = 0
-    """Missing before restic 0.17."""
+    """The added bytes after compression. restic reports them from version 0.17 on."""
     warned: bool = False
 
 
@@ -74,8 +74,9 @@ def save(job: Save, say: Say) -> Packed:
 class _Source:
     """Reads pieces from the guest's disks, and remembers their checksums.
 
-    The guest may overwrite empty pieces, and those that were read, without a copy. Unchanged pieces stay
-    readable, because restic asks for them if the repository has lost their data.
+    Empty pieces, and pieces that were read, are released, so that the guest can overwrite them without a
+    copy-before-write. Unchanged pieces stay readable, because restic asks for them if the repository has lost
+    their data.
     """
 
     def __init__(self, manifest: Manifest, clients: Mapping[str, NbdClient], pace: Pace) -> None:
@@ -92,7 +93,7 @@ class _Source:
                 first = end
 
     def fetch(self, piece: Piece) -> bytes:
-        """Returns the content of a piece, only once. Raises ``NbdError``."""
+        """Reads a piece and releases it, so it can be fetched only once. Raises ``NbdError``."""
         client = self._clients[piece.device]
         data = client.read(piece.offset, piece.size)
         client.forget(piece.offset, piece.size)
@@ -106,7 +107,7 @@ class _Source:
 
 
 def _base(job: Save, say: Say) -> Manifest | None:
-    """Returns the manifest of the backup at which the bitmaps begin, if there is one."""
+    """Returns the manifest of the backup since which the dirty bitmaps track changes, if there is one."""
     if not job.base or not any(disk.bitmap for disk in job.disks):
         return None
     try:
@@ -131,7 +132,7 @@ async def _run_restic(job: Save, files: BackupFiles, place: Path, parent: str) -
     # Without --force, restic would choose a parent itself, whose times say nothing about these disks.
     since = ("--parent", parent) if parent else ("--force",)
     restic = await asyncio.create_subprocess_exec(
-        # Python waits until its child has changed the directory, and could not answer FUSE meanwhile.
+        # With cwd=, Python would wait for the child's chdir, and could not answer FUSE meanwhile.
         "env", f"--chdir={place}",
         "restic", "backup", "--json", "--quiet", "--ignore-inode", "--ignore-ctime", *since,
         "--tag", ",".join(job.tags), ".",

@@ -1,4 +1,4 @@
-"""Restores a VM while it runs. It starts at once, and reads from the backup what is not restored yet.
+"""Restores a VM while it runs. The VM starts at once, and reads data not yet restored from the backup.
 
 1. A worker serves the backup's disks by NBD.
 2. QEMU starts with an empty overlay over each of them. The overlays take what the VM writes.
@@ -40,7 +40,7 @@ _COPY_BYTES = 4 << 20
 class LiveRestore:
     """Starts one VM from a backup, and restores its disks.
 
-    The caller holds the VM, and has made its volumes.
+    The caller has exclusive access to the VM (``GuestManager.exclusive``), and has allocated its volumes.
     """
 
     def __init__(
@@ -55,7 +55,7 @@ class LiveRestore:
         self._socket = manager.starter.files.path(config.vmid, "archive")
 
     async def run(self, archive: Archive, places: Sequence[Place], rate_kib_s: int, who: str) -> None:
-        """Start the VM, and return when it needs the archive no more. Raises ``KvorumError``.
+        """Start the VM, and return when it no longer needs the archive. Raises ``KvorumError``.
 
         After an error, the caller removes the VM.
         """
@@ -86,7 +86,7 @@ class LiveRestore:
             self._socket.unlink(missing_ok=True)
 
     async def _copy(self, place: Place) -> None:
-        """Restore a disk before the VM starts. These disks are small, or the VM can't write to them."""
+        """Restore a disk before the VM starts. This is for disks that are small or read-only."""
         volume = self._config.disks[place.key].volume
         assert volume is not None
         kind = self._storages.of(volume)
@@ -101,7 +101,7 @@ class LiveRestore:
         config = await next_start.applied(registry, self._storages, self._config, say)
         await hooks.run(self._storages, config, Phase.PRE_START, say)
         self._config = config = await next_start.with_cloudinit(registry, self._storages, config)
-        # QEMU keeps the overlays open. They have no names afterwards, so they vanish when it closes them.
+        # QEMU keeps the overlays open. Their files are deleted, so they vanish when it closes them.
         with tempfile.TemporaryDirectory(dir=self._scratch) as folder:
             over = {}
             for place in places:

@@ -28,13 +28,13 @@ _LEFT_OUT = frozenset({
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """A disk of the archive, and its former place."""
+    """A disk of the archive, with the drive and the storage that it had in the original guest."""
 
     key: str
     device: str
     size_bytes: int
     storage: str
-    """Empty if it was on no storage."""
+    """The disk's original storage. Empty if it was on none."""
     format: str
     disk: Disk
     """The disk with its options."""
@@ -48,7 +48,7 @@ class Plan:
     """All settings except for the drives that get volumes."""
     places: tuple[Place, ...]
     cloudinit: Mapping[str, Disk]
-    """Cloud-init drives, which are made again."""
+    """The cloud-init drives, which are generated anew instead of restored."""
     firewall: str = ""
     remarks: tuple[str, ...] = field(default=())
     """What the user should know before anything is written."""
@@ -56,7 +56,7 @@ class Plan:
 
 @dataclass(frozen=True, slots=True)
 class NodeResources:
-    """The resources of this node."""
+    """Checks whether a storage or a bridge exists on this node."""
 
     has_storage: Callable[[str], bool]
     has_bridge: Callable[[str], bool]
@@ -112,7 +112,7 @@ def plan_of(
 
 
 def _places(config: GuestConfig, devices: Mapping[str, int]) -> tuple[Place, ...]:
-    """Return the former place of each device, from the comments or else from its name."""
+    """Return each device's original drive and storage, from the ``qmdump#map`` comments or else its name."""
     mapped = {match[2]: match for match in _MAP.finditer(config.document.description)}
     found = []
     for device, size in devices.items():

@@ -1,7 +1,7 @@
 """Restores a guest: fills new volumes from the archive, then puts them in place with one write to the store.
 
-Before that write, an overwritten guest is unchanged, and a new one does not exist yet. Volumes that were made
-are recorded (``Unfinished``), and removed after an interruption.
+Before that write, an overwritten guest is unchanged, and a new one is only an empty, locked configuration.
+New volumes are recorded (``Unfinished``), and removed after an interruption.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ class Restores:
     async def prepare(
         self, options: RestoreOptions, archive: Archive, mac_prefix: str = MAC_PREFIX
     ) -> Prepared:
-        """Read the archive, and find places for its disks. Raises ``KvorumError``. Changes nothing."""
+        """Read the archive, and choose storages for its disks. Raises ``KvorumError``. Changes nothing."""
         await self._check_place(options)
         content = await client.look(archive)
         if options.live and not content.random_access:
@@ -85,7 +85,11 @@ class Restores:
         return Prepared(options, archive, plan, self._targets(options, plan))
 
     async def make(self, prepared: Prepared, *, rate_kib_s: int = 0, who: str, log: TaskLog) -> None:
-        """Restore the guest. If it raises ``KvorumError``, everything is as before."""
+        """Restore the guest. Raises ``KvorumError``.
+
+        An error before the configuration is replaced leaves everything as it was. The firewall rules, the
+        pool and the start follow that step, so the guest stays restored if one of them fails.
+        """
         options, vmid = prepared.options, prepared.options.vmid
         for remark in prepared.plan.remarks:
             log.warn(remark)
@@ -116,7 +120,7 @@ class Restores:
             await self._manager.start(vmid, say=log.line)
 
     async def _check_place(self, options: RestoreOptions) -> GuestConfig | None:
-        """Return the guest that is overwritten, if there is one. Raises ``KvorumError`` if it can't be."""
+        """Return the guest to overwrite, if any. Raises ``KvorumError`` if the VM id can't be used."""
         vmid = options.vmid
         self._manager.check_quorum()
         if (owner := self._registry.owner(vmid)) is None:
@@ -148,7 +152,7 @@ class Restores:
         return True
 
     def _targets(self, options: RestoreOptions, plan: Plan) -> dict[str, tuple[StorageKind, str]]:
-        """Return the place for each disk. Raises ``ParameterError`` with all disks that have none."""
+        """Return each disk's storage and format. Raises ``ParameterError`` with all disks that have none."""
         found, lacking = {}, []
         for place in plan.places:
             try:
@@ -166,7 +170,7 @@ class Restores:
     async def _allocate(
         self, prepared: Prepared, under_way: VolumeOperation, log: TaskLog
     ) -> dict[str, Disk]:
-        """Make new volumes, and return the drives by key. Only cloud-init drives have content."""
+        """Allocate the new volumes, and return the drives by key. Only cloud-init drives have content yet."""
         made = {}
         for place in prepared.plan.places:
             kind, format = prepared.targets[place.key]

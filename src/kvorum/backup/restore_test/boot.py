@@ -1,6 +1,7 @@
 """Starts test VMs, observes whether they boot, and removes them.
 
-A VM shows that it boots by its guest agent, or without one, by how much it reads from its disks.
+A VM counts as booted when its guest agent answers. Without an agent, it must read enough from its disks and
+keep running.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ READ_DEADLINE_S = 180.0
 SETTLE_S = 20.0
 """Seconds for which a VM without an agent has to keep running after it has read enough."""
 LEAST_READ_BYTES = 4 << 20
-"""A boot loader that finds no system reads less, and every kernel is larger."""
+"""The bytes that a VM must read. A boot loader that finds no OS reads less, and every kernel is larger."""
 _LOOK_EVERY_S = 1.0
 
 
@@ -55,7 +56,10 @@ class TestVms:
         self.left = self._intents.left
 
     async def boot(self, vmid: int, name: str, make: Callable[[], Awaitable[None]], log: TaskLog) -> str:
-        """Returns how the VM that ``make`` makes has shown that it booted. The VM is removed in any case."""
+        """Creates a VM with ``make``, starts it, and returns a sentence with the evidence that it booted.
+
+        The VM is removed in any case.
+        """
         with self._intents.operation(str(vmid)) as intent:
             record = Record(vmid=vmid, name=name)
             await asyncio.to_thread(intent.write, record)
@@ -79,9 +83,9 @@ class TestVms:
 
 
 async def observe(manager: GuestManager, vmid: int) -> str:
-    """Returns a sentence that says how a VM that was just started has shown that it booted.
+    """Waits until a VM that was just started has booted, and returns a sentence with the evidence.
 
-    Raises ``BackupError`` if it has not.
+    Raises ``BackupError`` if the VM does not boot.
     """
     began = time.monotonic()
     if manager.need_running(vmid).config.agent.enabled:

@@ -57,14 +57,14 @@ def is_test_vm(vmid: int) -> bool:
 
 
 def lacking_memory(config: GuestConfig, free: int) -> str:
-    """Returns a sentence if a test VM needs more than the node's free memory in bytes, or an empty text."""
+    """Returns why ``free`` bytes of memory are not enough for a test VM (empty if they are enough)."""
     if free >= (config.memory_mib << 20) + RESERVE_BYTES:
         return ""
     return f"the VM needs {config.memory_mib} MiB of memory, but this node has only {free >> 20} MiB free"
 
 
 def lacking(plan: Plan, storages: Mapping[str, str], free: Mapping[str, int], memory: int) -> str:
-    """Returns a sentence about the room that a test VM lacks, or an empty text.
+    """Returns why there is not enough memory or disk space for a test VM (empty if there is enough).
 
     ``storages`` has the storage of each disk by its key, ``free`` the free bytes on each storage, and
     ``memory`` is the node's free memory in bytes.

@@ -45,7 +45,7 @@ class RestoreTests:
         self.left = self._vms.left
 
     async def prepare(self, archive: Archive, storage: str = "") -> Prepared:
-        """Read a backup's content, and find places for its disks. Raises ``KvorumError``. Changes nothing."""
+        """Read a backup, and choose storages for its disks. Raises ``KvorumError``. Changes nothing."""
         vmid = FIRST_ID + secrets.randbelow(IDS)
         prepared = await self._restores.prepare(RestoreOptions(vmid, str(archive), storage), archive)
         return replace(prepared, plan=isolated(prepared.plan, f"{_NAME}-{vmid}"))
@@ -87,7 +87,7 @@ class RestoreTests:
             raise BackupError(f"not enough resources for a restore test: {why}")
 
     async def _boot(self, prepared: Prepared, rate_kib_s: int, who: str, log: TaskLog) -> str:
-        """Returns how the restored VM has shown that it booted. The VM is removed in any case."""
+        """Restores and boots the test VM, and returns the evidence of the boot. The VM is always removed."""
         return await self._vms.boot(
             prepared.options.vmid,
             prepared.plan.settings["name"],

@@ -30,7 +30,7 @@ log = logging.getLogger(__name__)
 
 _NOT_KEPT = frozenset({"lock", "parent", "runningcpu", "runningmachine", "vmstate"})
 _LOW_PRIORITY = 7
-"""From this ``ionice`` on, a backup pauses for its guest."""
+"""With this ``ionice`` or a higher one, a backup is paused while it slows down its guest."""
 
 
 class GuestBackups:
@@ -121,7 +121,7 @@ class GuestBackups:
         return notes(options.notes_template, values)
 
     async def _pack(self, point: PointInTime, target: Target, lines: ProgressLines) -> Packed:
-        """Write the backup while its storage answers. Raises ``KvorumError``."""
+        """Write the backup, and abort if its storage stops answering. Raises ``KvorumError``."""
         storage, packing = target.options.storage, self._run_worker(point, target, lines)
         try:
             return await (self._storages.get(storage).while_it_answers(packing) if storage else packing)
@@ -148,7 +148,7 @@ class GuestBackups:
                 lines.log.line(f"backup paused for {paused} while the VM was busy; --ionice 6 prevents this")
 
     async def _put_behind_guests(self, pid: int) -> None:
-        """Have a worker slow down the guests as little as possible. A failure is only logged."""
+        """Give a worker a lower priority than the guests. A failure is only logged."""
         try:
             await self._manager.starter.resources.put_behind_guests(pid, "backup")
         except KvorumError as error:
@@ -177,7 +177,7 @@ class GuestBackups:
         ]
 
     def _text(self, config: GuestConfig, devices: dict[str, str]) -> str:
-        """Return the configuration, with a comment about the place of each disk in the archive."""
+        """Return the configuration, with a ``qmdump#map`` comment for each disk in the archive."""
         comments = config.document.description
         for key, device in devices.items():
             volume = config.disks[key].volume

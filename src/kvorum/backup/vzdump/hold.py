@@ -29,7 +29,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
 
     vmid: int
     file: str
-    """The path of the archive until it is complete; empty if the backup is no file."""
+    """The path of the archive until it is complete; empty if the backup is not a file."""
     storage: str = ""
     """The storage with the file, or an empty text if there is none."""
     start: bool = False
@@ -37,7 +37,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Hold:
-    """One guest during its backup."""
+    """Updates the record of one guest that is locked for its backup."""
 
     def __init__(self, intent: Intent[Record]) -> None:
         self._intent = intent
@@ -50,7 +50,7 @@ class Hold:
 
 
 class Holds:
-    """All guests during their backups."""
+    """Locks guests for their backups, and undoes the locks and other leftovers afterwards."""
 
     def __init__(self, manager: GuestManager, storages: Storages, directory: Path) -> None:
         self._manager = manager

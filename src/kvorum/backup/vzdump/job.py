@@ -26,7 +26,7 @@ LOG_DEADLINE_S = 10.0
 
 
 NOTED = Recipients()
-"""The recipients that the notifications' matchers choose."""
+"""The default recipients: the notification matchers choose them."""
 
 
 @dataclass(frozen=True, slots=True)

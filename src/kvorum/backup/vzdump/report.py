@@ -1,4 +1,4 @@
-"""Formats the lines of a backup's log, in the known format that monitoring programs read. Pure."""
+"""Formats the lines of a backup's log, in the vzdump format that monitoring programs parse. Pure."""
 
 from __future__ import annotations
 

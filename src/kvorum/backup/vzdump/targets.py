@@ -1,4 +1,4 @@
-"""The places that a backup can go to: a file, or a repository of restic."""
+"""The destinations of a backup: a file, or a restic repository."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class Target(ABC):
 
     options: BackupOptions
     name: str
-    """The backup's path, or its volume if it is no file."""
+    """The backup's path, or its volume id if the backup is not a file."""
     log: Path
     """The file with the guest's part of the log."""
     unfinished: str = ""
@@ -34,7 +34,7 @@ class Target(ABC):
     tracker: str = ""
     """The name of the dirty bitmaps, if the target needs only what has changed."""
     base: str = ""
-    """The point in time of the last backup at such a target."""
+    """The id of the last backup's point in time, if the target is incremental."""
 
     @abstractmethod
     def job(self, point: str, configs: dict[str, str], disks: list[Disk]) -> Pack | Save:
@@ -51,7 +51,7 @@ class Target(ABC):
 @dataclass(frozen=True, kw_only=True)
 class _File(Target):
     stored: tuple[StorageKind, VolumeId] | None
-    """``None`` if the directory belongs to no storage."""
+    """The backup's storage and volume, or ``None`` if the directory belongs to no storage."""
 
     def job(self, point: str, configs: dict[str, str], disks: list[Disk]) -> Pack:
         options = self.options
@@ -88,7 +88,10 @@ class _Repository(Target):
         await self.kind.complete(self.volume, record)
 
     async def failed(self, error: KvorumError, log: TaskLog) -> None:
-        """Free a full repository. Otherwise the data stays, and the next backup need not send it again."""
+        """Reclaim space if the repository is full.
+
+        After other errors, the uploaded data stays, so that the next backup need not send it again.
+        """
         if "no space left" in str(error):
             with contextlib.suppress(KvorumError):
                 await self.kind.reclaim(log.line, full=True)

@@ -1,8 +1,8 @@
 """Pauses a backup while it slows down a guest that is busy with writing.
 
-Priorities are not enough. The guest's own QEMU reads the disks for the backup, and most I/O schedulers ignore
-them. So the guest's write rate is measured while the worker runs and while it is paused, and the pauses get
-as long as the guest needs. ``Throttle`` decides, and is pure.
+I/O priorities are not enough: the guest's own QEMU reads the disks for the backup, and most I/O schedulers
+ignore priorities. So the guest's write rate is measured while the worker runs and while the worker is paused,
+and the pauses get as long as the guest needs. ``Throttle`` decides, and is pure.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from kvorum.guests.qemu.qmp import Monitor
 WORK_S = 0.2
 """The worker runs this long between two decisions."""
 BUSY = 0.2
-"""A guest is busy if its writes take this part of the time. Otherwise it has time to catch up."""
+"""A guest is busy if its writes take this fraction of the time. Otherwise it has time to catch up."""
 ALLOWED_LOSS = 0.05
 LONGEST_PAUSE_S = 9 * WORK_S
 PROBE_EVERY = 25
-"""If the backup does not slow down a busy guest, this is checked again after so many decisions."""
+"""If the backup does not slow down a busy guest, this is checked again after this many decisions."""
 MOST_PAUSED_S = 1800.0
 MOST_SCRATCH_BYTES = 1 << 30
-"""Beyond these two limits, the backup's end is more urgent than the guest's speed."""
+"""Beyond this limit or ``MOST_PAUSED_S``, finishing the backup matters more than the guest's speed."""
 _MEMORY = 0.8
 """The weight of earlier measurements against the newest one."""
 
@@ -50,7 +50,7 @@ class Throttle:
         self._unprobed = PROBE_EVERY
 
     def pause_s(self, beside: Writes, scratch_bytes: int) -> float:
-        """Returns the next pause, or 0, from what the guest has written beside the worker."""
+        """Returns the next pause in seconds, or 0. ``beside`` has the guest's writes while the worker ran."""
         is_urgent = self.paused_s >= MOST_PAUSED_S or scratch_bytes >= MOST_SCRATCH_BYTES
         if is_urgent or beside.busy_s < BUSY * beside.seconds:
             return 0.0

@@ -1,7 +1,7 @@
 """Runs the worker, which reads one job from standard input and writes reports to standard output.
 
-It ends with its parent: when standard input closes, it kills its process group, including the programs that
-it has started.
+The worker ends with its parent: when standard input closes, the worker kills its process group, including the
+programs that it has started.
 """
 
 from __future__ import annotations

@@ -74,7 +74,7 @@ class NewDisk:
             raise NbdError(f"the disk '{path}' can't be opened: {error.strerror}", path) from error
 
     def write(self, offset: int, data: memoryview) -> None:
-        """Write a range. ``flush`` reports errors."""
+        """Write a range. An error may only be reported by ``flush``."""
         self._writer.write_behind(offset, data)
         self._writeback.add(len(data))
 
@@ -97,7 +97,7 @@ def opened(path: str) -> Iterator[ArchiveReader]:
 
 @contextlib.contextmanager
 def named_errors(path: str) -> Iterator[None]:
-    """Have the errors of an archive begin with its path."""
+    """Add the archive's path to the messages of errors that concern the archive."""
     try:
         yield
     except OSError as error:

@@ -42,7 +42,7 @@ _ENVIRONMENT = {
     "MALLOC_TRIM_THRESHOLD_": str(128 << 20),
 }
 _MOST_LINE_BYTES = 64 << 20
-"""One line may have all configurations of an archive."""
+"""The limit for a line from the worker. One line may contain all configurations of an archive."""
 OnReport = Callable[[Progress | Notice], None]
 R = TypeVar("R", Content, Extracted, Packed, Serving)
 
@@ -66,7 +66,7 @@ async def extract(job: Extract, said: OnReport) -> Extracted:
 async def pack(job: Pack | Save, said: OnReport, started: Callable[[int], Awaitable[None]]) -> Packed:
     """Write an archive. Raises ``BackupError``, and ``NbdError`` if a disk can't be read.
 
-    ``started`` is called with the worker's pid before it begins.
+    ``started`` is called with the worker's pid before the worker gets its job.
     """
     async with _worker(job) as process:
         await started(process.pid)
@@ -131,7 +131,7 @@ async def _worker(job: Job) -> AsyncIterator[asyncio.subprocess.Process]:
 def _isolation(job: Job) -> tuple[str, ...]:
     """Returns the command that gives a worker for restic its own mount namespace.
 
-    No other process sees the guest's data there, and the mounts vanish however the worker ends.
+    No other process sees the guest's data there, and the mounts vanish no matter how the worker ends.
     """
     if not isinstance(job, Save) and isinstance(job.archive, str):
         return ()

@@ -32,7 +32,7 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True, tag="nbd"):
 
 
 class RawDisk(msgspec.Struct, frozen=True, kw_only=True, tag="raw"):
-    """A disk that is a file or a block device without a format."""
+    """A disk in raw format: a file or a block device."""
 
     device: str
     path: str
@@ -45,7 +45,7 @@ class Inspect(msgspec.Struct, frozen=True, kw_only=True, tag="look"):
 
 
 class Extract(msgspec.Struct, frozen=True, kw_only=True, tag="extract"):
-    """Write an archive's disks to disks that read as zeros. Disks that are not named are left out."""
+    """Write an archive's disks to new disks that read as zeros. Those not in ``disks`` are skipped."""
 
     archive: Archive
     disks: list[Disk | RawDisk]
@@ -87,7 +87,7 @@ class Save(_Writing, frozen=True, kw_only=True, tag="save"):
     volume: str
     tags: list[str]
     base: str = ""
-    """The snapshot at whose point in time the disks' bitmaps begin."""
+    """The restic snapshot since which the disks' dirty bitmaps track changes."""
 
 
 Job = Inspect | Extract | Serve | Pack | Save

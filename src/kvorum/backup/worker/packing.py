@@ -1,7 +1,7 @@
 """Writes an archive from disks that are served over NBD, and reads it back to check it. Blocks.
 
-Until the file is complete, its name ends with ``.part``, because programs take every file with a backup's
-name for a backup.
+Until the file is complete, its name ends with ``.part``, because other programs treat any file that is named
+like a backup as a backup.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ def _write(job: Pack, clients: list[NbdClient], file: BinaryIO, say: Say) -> Pac
 
 
 class _Parts:
-    """Writes the parts of the archive, and has them written to the disk early."""
+    """Writes the parts of the archive, and starts their writeback early."""
 
     def __init__(self, packed: PartWriter, writeback: Writeback) -> None:
         self._packed = packed
@@ -101,7 +101,8 @@ def _write_disk(number: int, client: NbdClient, extents: ExtentWriter, parts: Pa
 def _clusters(client: NbdClient) -> Iterator[bytes | None]:
     """Yield every cluster of a disk in order, or ``None`` where the disk reports that it has no data.
 
-    The guest may overwrite each part without a copy as soon as it has been read, and empty parts at once.
+    Each part is released as soon as it has been read, and empty parts at once. The guest can then overwrite
+    them without a copy-before-write.
     """
     at = 0
     for first, end in _parts_with_data(client):

@@ -16,11 +16,11 @@ SLICE_NS = 100_000
 """The shortest time slice that Linux allows."""
 _SESSION = Path("/proc/self/autogroup")
 _SCHED_SETATTR = {"x86_64": 314, "aarch64": 274}
-"""The number of this system call. glibc has no function for it before version 2.41."""
+"""The system call number of ``sched_setattr``, for which glibc has no wrapper before version 2.41."""
 
 
 def yield_to_guests(ionice: int) -> None:
-    """Let guests go first at the processors and disks. What the system does not support is left out.
+    """Lower this process's CPU and I/O priority. Settings that the system does not support are skipped.
 
     ``ionice`` is the best-effort I/O priority from 0 to 7, or 8 to use the disk only when it is idle. Threads
     that are started later have the same priority.
@@ -38,7 +38,7 @@ def yield_to_guests(ionice: int) -> None:
 
 
 def _shorten_slices() -> None:
-    """Have a guest that wakes up get a processor at once, and not after some milliseconds.
+    """Shorten this thread's time slice, so that a guest that wakes up need not wait milliseconds for a CPU.
 
     A guest wakes up at the end of each disk access. Linux 6.12 and later let the running thread finish its
     slice first, however low its priority. Earlier versions ignore this request.

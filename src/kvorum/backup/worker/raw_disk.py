@@ -1,4 +1,4 @@
-"""Writes to a disk without a format. This is faster than NBD, which copies all data twice."""
+"""Writes directly to a raw disk. This is faster than NBD, which copies all data twice."""
 
 from __future__ import annotations
 

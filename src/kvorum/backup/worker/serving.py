@@ -25,7 +25,7 @@ class ArchivedDisk(nbd_server.ReadOnlyDisk):
         return self._archive.read(self._number, offset, length)
 
     def ranges(self, offset: int, length: int) -> Iterator[Range]:
-        """Return the ranges of the first part only. A client asks for the next part when it needs it."""
+        """Return the ranges of at most ``WINDOW_BYTES``. A client asks for the rest when it needs it."""
         return self._archive.ranges(self._number, offset, min(length, WINDOW_BYTES))
 
 
