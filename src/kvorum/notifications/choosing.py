@@ -30,7 +30,7 @@ class Question(msgspec.Struct, frozen=True):
     """The input of the separate process."""
 
     text: str
-    """notifications.cfg."""
+    """The content of notifications.cfg."""
     notification: Notification
 
 

@@ -11,7 +11,7 @@ from kvorum.store import Membership
 LOST_AFTER_S = 300.0
 """Seconds after which a lost node or a lost quorum is reported. A reboot takes less."""
 FULL, ROOM_AGAIN = 0.9, 0.85
-"""A storage becomes nearly full at the first share, and stops being so below the second."""
+"""A storage counts as nearly full from a usage of ``FULL`` on, until it drops below ``ROOM_AGAIN``."""
 
 
 def is_lowest(membership: Membership, node: str) -> bool:
@@ -36,8 +36,8 @@ class LostNodes:
 class LostQuorum:
     """Decides whether this node reports a loss of quorum.
 
-    Without quorum, the nodes can't agree on one of them. So the node with the lowest id in each partition
-    reports the loss.
+    Without quorum, the nodes can't agree on which of them reports. So the node with the lowest id in each
+    partition reports the loss.
     """
 
     def __init__(self) -> None:

@@ -28,7 +28,7 @@ log = logging.getLogger(__name__)
 
 FILE = "notification-state.json"
 INTERVAL_S = 30.0
-"""Seconds between two checks of conditions that don't depend on a file."""
+"""Seconds between two checks of the conditions, unless a watched file changes earlier."""
 
 Reported = Mapping[str, tuple[str, ...]]
 """The name of each condition, with the objects that were reported."""
@@ -44,7 +44,7 @@ class _Condition:
 
 
 class Conditions:
-    """The conditions. The online node with the lowest id checks them."""
+    """The registered conditions, which the online node with the lowest id checks."""
 
     def __init__(
         self,
@@ -104,7 +104,7 @@ class Conditions:
 
 
 def speaks(membership: Membership, node: str) -> bool:
-    """Returns whether this node has the lowest id of all online nodes, and the cluster can change files."""
+    """Returns whether this node has the lowest id of all online nodes, and the cluster has quorum."""
     return membership.quorate and is_lowest(membership, node)
 
 

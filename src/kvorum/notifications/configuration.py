@@ -89,7 +89,7 @@ BUILT_IN: Mapping[str, Entry] = {
 
 @dataclass(frozen=True, slots=True)
 class Configuration:
-    """Both files. It is immutable: an edit returns a new object."""
+    """The content of both configuration files. It is immutable: an edit returns a new object."""
 
     file: SectionFile
     private: SectionFile

@@ -13,7 +13,7 @@ _DAY_MINUTES = 24 * 60
 
 @dataclass(frozen=True, slots=True)
 class Daytime:
-    """Weekdays with a time span, in minutes of the day. The last minute is excluded."""
+    """Weekdays with a time span, in minutes of the day. ``end`` is exclusive."""
 
     days: frozenset[int]
     """0 is Monday."""

@@ -1,7 +1,8 @@
 """Delivers this node's notifications, which wait in files until their targets have accepted them.
 
-So the sender of an event never waits for a server. If the daemon dies between the delivery and the removal of
-the file, the target gets the notification twice. Mails then have the same Message-ID.
+Because of this queue, the sender of an event never waits for a server. If the daemon dies between the
+delivery and the removal of the file, the target gets the notification twice. Mails then have the same
+Message-ID.
 """
 
 from __future__ import annotations

@@ -19,9 +19,9 @@ from urllib.parse import quote
 
 Helper = Callable[..., object]
 MOST_CHARACTERS = 1 << 20
-"""A longer result is refused, so that no template fills the memory."""
+"""The maximum length of a result, so that no template can fill the memory."""
 _COST = 50
-"""The characters that each variable and each round of a loop count for, so that no template takes long."""
+"""Each variable and each loop iteration counts as this many characters, which limits the run time."""
 _TAG = re.compile(
     r"\{\{!--.*?--~?\}\}|\{\{\{(?P<raw>[^{}]*)\}\}\}|\{\{(?P<left>~?)(?P<tag>[^{}]*?)(?P<right>~?)\}\}",
     re.DOTALL,
@@ -64,7 +64,7 @@ HELPERS: Mapping[str, Helper] = {
 
 @dataclass(slots=True)
 class _Block:
-    """The content of a block up to its end. The root of a template is one, too."""
+    """A parsed block, such as ``{{#if}}…{{/if}}``. The root of a template is also a block."""
 
     name: str = ""
     arguments: str = ""
@@ -200,7 +200,7 @@ def _evaluate(expression: str, scopes: Sequence[Mapping[str, object]]) -> object
 def _call(
     words: Sequence[re.Match[str]], scopes: Sequence[Mapping[str, object]]
 ) -> tuple[object, Sequence[re.Match[str]]]:
-    """Evaluate words up to the end or a closing parenthesis; returns the value and the words behind it."""
+    """Evaluate words up to the end or a closing parenthesis; returns the value and the remaining words."""
     if not words:
         raise TemplateError("'{{}}' names no variable")
     name = words[0]["name"]

@@ -35,7 +35,7 @@ def recipients(mailto: Iterable[str], users: Iterable[str], addresses: Mapping[s
 def compose(
     notification: Notification, sender: str, author: str, to: Sequence[str], message_id: str
 ) -> EmailMessage:
-    """Returns a mail. The same ``message_id`` for each attempt lets a server drop a repeated one.
+    """Returns a mail. The same ``message_id`` for each attempt lets a server drop duplicates.
 
     Raises ``KvorumError`` for a wrong address.
     """

@@ -40,7 +40,7 @@ class Senders:
     async def send(
         self, target: Entry, notification: Notification, id: str, mailto: Sequence[str] = ()
     ) -> None:
-        """Deliver a notification, with ``mailto`` only to some of the target's recipients.
+        """Deliver a notification. If ``mailto`` is given, only these recipients of the target get it.
 
         ``id`` is the same for each attempt. Raises ``KvorumError``.
         """

@@ -59,7 +59,7 @@ async def _watch_quorum(store: Store, notifier: Notifier) -> None:
     while True:
         if lost.look(store.membership, store.node, time.time()):
             await notifier.tell(cluster_state.quorum_lost(store.node, store.membership))
-        await asyncio.sleep(INTERVAL_S)  # how long it lasts is no event
+        await asyncio.sleep(INTERVAL_S)  # no event signals that a loss has lasted long enough
 
 
 def _register(conditions: Conditions, store: Store) -> None:

@@ -1,8 +1,8 @@
 """Decides which waiting notification is sent next, and when a failed one is repeated. Pure.
 
 A failed notification is repeated after ten seconds, and then after twice as long each time, up to an hour.
-After two days, it is dropped. If a server can't be reached, its other notifications wait too. When it accepts
-one, the others follow at once.
+After two days, it is dropped. If a server can't be reached, its other notifications wait too. As soon as the
+server accepts one notification, the others follow.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Waiting(msgspec.Struct, frozen=True):
     since: float
     """The time of the event, in Unix seconds."""
     mailto: tuple[str, ...] = ()
-    """The recipients who have not got it yet. If it is empty, these are all recipients of the target."""
+    """The recipients who have not received the notification yet. Empty means all of the target's."""
     due: float = 0.0
     attempts: int = 0
     refused: bool = False

@@ -50,7 +50,7 @@ def named(text: str) -> tuple[str, str | None]:
 
 
 def decoded(text: str) -> str:
-    """Returns a text from its base64. Raises ``ValueError`` with a sentence, without the text."""
+    """Decodes base64 to a string. Raises ``ValueError`` with a message that omits the input."""
     try:
         return base64.b64decode(text, validate=True).decode()
     except (binascii.Error, ValueError):
@@ -100,7 +100,7 @@ def _gotify(target: Entry, notification: Notification) -> Request:
 
 
 def check_url(url: str) -> None:
-    """Raise ``KvorumError`` unless this is an HTTP URL. The error omits it, because it may have secrets."""
+    """Raise ``KvorumError`` unless ``url`` is an HTTP URL. The error omits the URL to protect secrets."""
     try:
         parts = urlsplit(url)
         good = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0

@@ -52,7 +52,7 @@ def each(check: Callable[[str], object]) -> AfterValidator:
 
 Line = Annotated[str, AfterValidator(_one_line)]
 Lines = Annotated[tuple[Line, ...], BeforeValidator(_listed)]
-"""An array. Unlike in a ``-list``, its texts may contain commas and blanks."""
+"""An array parameter. Unlike in a ``-list`` parameter, the items may contain commas and spaces."""
 Name = Annotated[
     str, Field(max_length=64, pattern=r"^[A-Za-z][\w.-]+$", description="The name, such as 'mail-to-admins'.")
 ]
@@ -124,7 +124,7 @@ def find(entries: Mapping[str, Entry], name: str, type: str) -> Entry:
 
 
 def with_digest(ctx: Context, found: Row) -> Row:
-    """Adds the digest that a change may expect. Without a file there is none."""
+    """Adds the digest of notifications.cfg, if the file exists. A client may send it with a change."""
     file = ctx.store.read(FILE)
     return {**found, "digest": file.digest} if file is not None else found
 
