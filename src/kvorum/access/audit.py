@@ -4,11 +4,11 @@
      "path": "/nodes/n1/qemu/100/status/start", "parameters": {"timeout": "30", "password": null},
      "status": 200, "task": "UPID:…"}
 
-It contains the names of all parameters, but only the values of those that are known to hold no secret
+A line contains the names of all parameters, but only the values of those that are known to hold no secret
 (``SHOWN``). So a new parameter can't reveal a secret by mistake.
 
-Clients that are not logged in can't fill the log: their failures are combined into one line for each address
-and minute. ``more`` is the number of failures that the line does not show.
+Clients that are not logged in can't fill the log: at most one of their failures is logged per address and
+minute. ``more`` is the number of failures that were skipped since that address's previous line.
 """
 
 from __future__ import annotations
@@ -32,14 +32,17 @@ log = logging.getLogger(__name__)
 
 LARGEST_BYTES = 16 << 20
 KEPT = 4
-"""The number of older files: ``audit.log.1`` and so on."""
+"""The number of rotated files to keep: ``audit.log.1`` and so on."""
 LONGEST_VALUE = 256
 LONGEST_SENTENCE = 1000
 LONGEST_LINE = 4096
 MAX_PARAMETERS = 64
 STRANGERS_S = 60.0
 MAX_STRANGERS = 1000
-"""The number of addresses without a login that are counted separately. All others are counted together."""
+"""The maximum number of addresses whose unauthenticated failures are counted separately.
+
+Further addresses share one counter.
+"""
 
 SHOWN = frozenset(
     re.findall(
@@ -61,9 +64,9 @@ class AuditLog(Auditor):
         self._path = path
         self._clock = clock
         self._strangers: dict[str, tuple[float, int]] = {}
-        """Network to the start of its present period, and the number of failures that were not written.
+        """For each network, the start of its current minute and the number of failures not logged since.
 
-        Only failures without a login are counted.
+        Only failures of unauthenticated calls are counted.
         """
 
     def note(
@@ -107,10 +110,10 @@ class AuditLog(Auditor):
             log.error("can't write a change by %s to the audit log: %s", identity.name, error.strerror)
 
     def _more(self, identity: Identity, status: int) -> int | None:
-        """Count a failed call without a login.
+        """Rate-limit the log lines for failed, unauthenticated calls.
 
-        Returns the number of earlier failures that this line stands for, or ``None`` if no line is to be
-        written.
+        Returns the number of failures that were skipped since the network's previous line (0 for other
+        calls), or ``None`` if this call is to be skipped too.
         """
         if identity.user != NOBODY.user or status == HTTPStatus.OK:
             return 0

@@ -46,7 +46,7 @@ INVALID_CSRF = "Permission denied - invalid csrf token"
 _REMEMBERED = 1024
 _ROOT = "root@pam"
 FORMER_KEYS_S = 900.0
-"""Seconds for which root's session from before a join or leave can be renewed with the node's new keys."""
+"""Seconds after a node joins or leaves a cluster in which root's old ticket can still be renewed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,8 +59,7 @@ class Credentials:
     """``USER@REALM!TOKENID=SECRET``"""
     node_ticket: str = ""
     parameters_signature: str = ""
-    """A node's signature for the parameters, in addition to its ticket. Nodes with version
-    0.1.0 send none."""
+    """The calling node's signature of the parameters. Nodes with version 0.1.0 send none."""
 
     def __bool__(self) -> bool:
         return bool(self.ticket or self.token or self.node_ticket)
@@ -77,7 +76,7 @@ class Authentication:
         self._generation = (b"", b"")
         self._former_keys: tuple[tuple[rsa.RSAPublicKey, ...], float] = ((), 0.0)
         self._said: dict[str, float] = {}
-        """The numbers of nodes' signatures that were accepted, with their times."""
+        """The nonces of accepted parameter signatures with their times, to detect replayed calls."""
 
     def identify(
         self,
@@ -89,9 +88,9 @@ class Authentication:
     ) -> Identity | None:
         """Returns the caller, or ``None`` if the request has no credentials.
 
-        ``changes`` says whether the request may change anything. It then needs a CSRF token in addition to a
-        ticket. ``call`` is the request itself; a ticket of another node must be for exactly this call. Raises
-        ``AuthenticationError`` for wrong or expired credentials.
+        ``changes`` says whether the request may change anything. Such a request needs a CSRF token in
+        addition to a user's ticket. ``call`` is the request itself; a ticket of another node must be for
+        exactly this call. Raises ``AuthenticationError`` for wrong or expired credentials.
         """
         if credentials.node_ticket:
             public, now = self._keys.public, self._clock()
@@ -137,7 +136,7 @@ class Authentication:
 
         Call this before the node joins or leaves a cluster. It applies to this process only, and for
         ``FORMER_KEYS_S``. Root of the node is also root of the cluster that it joins. Tickets of other users
-        can't be renewed, since the realm pve has other users there.
+        can't be renewed, because the same name may belong to someone else in the new cluster's realm pve.
         """
         self._former_keys = (self._keys.public, self._clock() + FORMER_KEYS_S)
 
@@ -180,7 +179,7 @@ class Authentication:
         )
 
     def challenge_of(self, ticket: str, user: str) -> str | None:
-        """Returns the challenge that this user recently got with this ticket, or ``None``."""
+        """Returns the challenge in a user's second-factor ticket, or ``None`` if invalid or expired."""
         return challenge_of(self._keys.public, ticket, user, self._clock())
 
     def key_challenge(self, user: str) -> str:
@@ -198,7 +197,7 @@ class Authentication:
         return console_ticket(self._keys.private, user, path, self._clock())
 
     def console_ticket_valid(self, ticket: str, user: str, path: str) -> bool:
-        """Returns whether this is a valid ticket for such a console."""
+        """Returns whether this is a valid ticket of this user for the console at ``path``."""
         return console_ticket_valid(self._keys.public, ticket, user, path, self._clock())
 
     def spice_ticket(self, ticket: SpiceTicket) -> str:
@@ -210,11 +209,11 @@ class Authentication:
         return spice_ticket_of(self._keys.public, ticket, self._clock())
 
     def seal_openid(self, attempt: Attempt) -> str:
-        """Returns the encrypted state of a login at a provider."""
+        """Returns the encrypted ``state`` parameter for an OpenID Connect login."""
         return seal(self._keys.openid, attempt, self._clock())
 
     def unseal_openid(self, state: str) -> Attempt:
-        """Returns the login that a state belongs to. Raises ``AuthenticationError`` if it is invalid."""
+        """Decrypt the ``state`` of an OpenID Connect login. Raises ``AuthenticationError`` if invalid."""
         return unseal(self._keys.openid, state, self._clock())
 
     def node_ticket(self, node: str, call: NodeCall) -> str:

@@ -24,7 +24,7 @@ class AccessAuthority(Authority):
 
     @property
     def config(self) -> UserConfig:
-        """The current user.cfg, parsed once for each content."""
+        """The current user.cfg, parsed again only when its content changes."""
         return self._present().config
 
     def active(self, name: str) -> bool:
@@ -62,7 +62,7 @@ def _permissions(file: File | None) -> Permissions:
 
 
 def capabilities(authority: Authority, identity: Identity) -> Mapping[str, Mapping[str, int]]:
-    """Returns the privileges to include in the answer to a login, by area and for the area's path."""
+    """Returns ``cap`` of a login's answer: for each of ``AREAS``, the caller's privileges on its path."""
     return {
         area: {name: 1 for name in names if authority.allowed(identity, path, name)}
         for area, (path, names) in AREAS.items()

@@ -1,4 +1,4 @@
-"""Changes the files of this package: reads, edits and writes them in one transaction of the store.
+"""Reads, edits and writes the files of users, realms and secrets in one transaction of the store.
 
 def edit(files: Draft) -> None:
     files.users = add_user(files.users, …)
@@ -22,7 +22,7 @@ from kvorum.core.errors import Conflict
 from kvorum.store import Expect, Operation, Store, Write, expect_digest, revise
 
 ATTEMPTS = 8
-"""The number of attempts. Each fails if another user changes the files in between."""
+"""The maximum number of attempts. An attempt fails if someone else changes the files in the meantime."""
 
 T = TypeVar("T")
 
@@ -84,9 +84,9 @@ async def change(
 ) -> T:
     """Apply ``edit`` to the current files and write the changed ones atomically.
 
-    ``also`` returns further operations of the same transaction. With ``digest``, only if the file at ``path``
-    still has that SHA-1. Raises what ``edit`` raises, and like
-    ``Store.transact``; also ``Conflict`` if others keep changing the same files.
+    ``also`` returns further operations of the same transaction. With ``digest``, the change is made only if
+    the file at ``path`` still has that SHA-1. Raises the errors of ``edit`` and ``Store.transact``, and
+    ``Conflict`` if others keep changing the same files.
     """
 
     def plan() -> tuple[list[Operation], list[Expect], T]:

@@ -12,7 +12,7 @@ DIRECTORIES = ("ldap", "ad")
 
 
 def directory_realm(store: Store, name: str) -> DirectoryRealm:
-    """Returns a realm with users that can be synced. Raises ``KvorumError`` if ``name`` is none."""
+    """Returns the LDAP or Active Directory realm ``name``. Raises ``KvorumError`` if there is none."""
     entry = read_realms(store).get(name)
     if entry.type not in DIRECTORIES:
         raise KvorumError(
@@ -22,13 +22,13 @@ def directory_realm(store: Store, name: str) -> DirectoryRealm:
 
 
 def find_realm(store: Store, name: str) -> DirectoryRealm | None:
-    """Returns the realm in which passwords of ``name`` are checked, or ``None``."""
+    """Returns the LDAP or Active Directory realm ``name``, or ``None`` if there is none."""
     entry = read_realms(store).realms.get(name)
     return directory_realm(store, name) if entry is not None and entry.type in DIRECTORIES else None
 
 
 def known_as(store: Store, user: str, users: frozenset[str]) -> str:
-    """Returns the user's name as it is in ``users``, because some realms ignore upper and lower case."""
+    """Returns the user's name as it is spelled in ``users``, if the user's realm is case-insensitive."""
     entry = read_realms(store).realms.get(user.rpartition("@")[2])
     if user in users or entry is None or entry.flag("case-sensitive", True):
         return user

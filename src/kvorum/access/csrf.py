@@ -1,7 +1,7 @@
-"""The token that proves that a change comes from the web page, and not from a form on another site.
+"""The CSRF token, which proves that a change comes from the web page and not from a form on another site.
 
 It has the form ``HEXTIME:HASH``. The hash is an HMAC of the time and the user with the cluster's
-``pve-www.key``. A browser sends the cookie with the ticket by itself, but never the header with this token.
+``pve-www.key``. A browser sends the ticket's cookie automatically, but never this token's header.
 """
 
 from __future__ import annotations

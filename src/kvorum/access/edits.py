@@ -101,7 +101,7 @@ def remove_group(config: UserConfig, name: str) -> UserConfig:
 _FORMER = {
     "VM.Monitor": "use VM.GuestAgent.Audit for the guest agent, and Sys.Audit for QEMU's monitor",
 }
-"""Privileges that older guides name, with those that replace them."""
+"""Obsolete privileges that older guides mention, each with a hint on what to use instead."""
 
 
 def put_role(
@@ -210,7 +210,10 @@ def remove_guest(config: UserConfig, vmid: int) -> UserConfig:
 
 
 def rights_on_guest(config: UserConfig, vmid: int) -> list[str]:
-    """Return phrases that name each holder of permissions on this guest's id alone, and the guest's pool."""
+    """Describe the ACL entries on ``/vms/VMID`` or below, and the guest's pool.
+
+    Each is a phrase such as "joe@pve has PVEVMUser" or "it is in pool 'web'".
+    """
     grants = [f"{grant.who} has {grant.role}" for grant in sorted(config.grants) if _is_on_guest(grant, vmid)]
     return grants + [
         f"it is in pool '{name}'" for name, pool in sorted(config.pools.items()) if vmid in pool.vms

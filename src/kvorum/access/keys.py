@@ -1,7 +1,7 @@
-"""The cluster's keys from the store, parsed once for each content.
+"""Reads the cluster's keys from the store, and caches them in parsed form.
 
-The cache uses the content instead of the version of a file: when the node joins or leaves a cluster, it gets
-another store, whose versions start again.
+The cache is keyed by a file's content, not by its version. A node that joins or leaves a cluster gets another
+store, in which the version numbers start again.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class Keys:
 
     @property
     def openid(self) -> bytes:
-        """The secret for logins at a provider. Raises ``AuthenticationError`` if there is none."""
+        """The key for the ``state`` of OpenID Connect logins. Raises ``AuthenticationError`` if missing."""
         file = self._store.read(PRIVATE)
         if file is None:
             raise AuthenticationError(
@@ -58,7 +58,7 @@ class Keys:
 
     @property
     def generation(self) -> tuple[bytes, bytes]:
-        """Changes whenever the public keys do."""
+        """A value that changes whenever the public keys do: the contents of their two files."""
         present, previous = self._store.read(PUBLIC), self._store.read(PREVIOUS)
         return (present.data if present else b"", previous.data if previous else b"")
 
@@ -76,7 +76,7 @@ class Keys:
 
     @property
     def ended(self) -> Mapping[str, int]:
-        """Each user's earliest valid login, in Unix seconds. The sessions before it were ended."""
+        """The time when each user's sessions were last ended, in Unix seconds. Older tickets are invalid."""
         return self._ended.of(self._store.read(sessions.FILE))
 
     def may_call(self, node: str, call: NodeCall) -> bool:

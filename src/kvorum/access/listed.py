@@ -1,4 +1,4 @@
-"""Tells which nodes the cluster lists. A removed node may still have the keys, so its calls are refused."""
+"""Checks that a calling node belongs to the cluster, because a removed node may still have the keys."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from kvorum.store import Store
 
 _CONFIGURATION = "corosync.conf"
 _ASKED_BY_OLD_NAME = ("GET", "/kvorum/cluster/configuration")
-"""The call by which a node learns that it was renamed. Until then it has a name that is no longer listed."""
+"""The call by which a node learns that it was renamed. Until then, it still calls under its old name."""
 
 
 def may_call(store: Store, node: str, call: NodeCall) -> bool:

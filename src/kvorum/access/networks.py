@@ -1,4 +1,4 @@
-"""Finds the network of an address, for which login attempts are counted."""
+"""Maps a client's address to the network by which its login attempts are counted."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ SITE_BITS = 64
 def network_of(address: str) -> str:
     """Returns an IPv4 address itself, but only the /64 network of an IPv6 address.
 
-    One customer has all 2^64 addresses of such a network.
+    A single client usually controls all addresses of a /64 network.
     """
     try:
         parsed = ipaddress.ip_address(address.partition("%")[0])

@@ -1,4 +1,4 @@
-"""The password by which a realm's server knows us: priv/realm/NAME.pw, one line."""
+"""Stores a realm's LDAP bind password or OpenID client secret, as one line in priv/realm/NAME.pw."""
 
 from __future__ import annotations
 
@@ -6,18 +6,18 @@ from kvorum.store import Delete, Operation, Store, Write
 
 
 def secret_of(store: Store, realm: str) -> str:
-    """Returns a realm's secret, or an empty text."""
+    """Returns a realm's secret, or "" if it has none."""
     file = store.read(_path(realm))
     return file.text.removesuffix("\n") if file is not None else ""
 
 
 def put_secret(realm: str, secret: str) -> list[Operation]:
-    """Returns what stores a realm's secret."""
+    """Returns the store operations that save a realm's secret."""
     return [Write.of(_path(realm), f"{secret}\n")]
 
 
 def drop_secret(store: Store, realm: str) -> list[Operation]:
-    """Returns what removes a realm's secret, if it has one."""
+    """Returns the store operations that remove a realm's secret, if it has one."""
     return [Delete(_path(realm))] if store.read(_path(realm)) is not None else []
 
 

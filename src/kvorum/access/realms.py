@@ -48,14 +48,14 @@ class Realm(ABC):
 
     @abstractmethod
     async def check(self, user: str, password: str) -> None:
-        """Return if the password belongs to the user (a name without realm).
+        """Check the password of ``user`` (a name without realm).
 
-        Raises ``AuthenticationError`` if it does not, and ``DeadlineExceeded`` if it can't be checked in
+        Raises ``AuthenticationError`` if it is wrong, and ``DeadlineExceeded`` if it can't be checked in
         time.
         """
 
     async def change_password(self, user: str, password: str, who: str) -> None:
-        """Set a user's password (a name without realm). Raises ``KvorumError`` if that is not possible."""
+        """Set the password of ``user`` (a name without realm). Raises ``KvorumError`` if that fails."""
         raise KvorumError(f"passwords of realm '{self.name}' can't be changed here")
 
 
@@ -75,7 +75,7 @@ class PamRealm(Realm):
         if "\0" in user or "\0" in password:
             raise AuthenticationError(FAILURE)
         try:
-            # A thread can't be killed. The semaphore limits the number that a hanging PAM module can block.
+            # A thread can't be killed. The semaphore limits how many threads a hanging PAM module can block.
             async with asyncio.timeout(PAM_TIMEOUT_S), self._at_once:
                 fine = await asyncio.to_thread(_ask_pam, user, password, self._service)
         except TimeoutError:
@@ -181,7 +181,7 @@ def _nobodys_hash() -> str:
 class GeneratedPassword(Realm):
     """A single user with a generated password, for ``kvorum serve`` run by an ordinary user.
 
-    It replaces PAM, so the person who started the server is ``root@pam`` in it.
+    This realm replaces PAM, so the person who started the server logs in as ``root@pam``.
     """
 
     def __init__(self, password: str, user: str = "root") -> None:
@@ -218,7 +218,7 @@ def stored_password(file: Path) -> str:
 class Realms:
     """The realms of this node, the default one first.
 
-    ``find`` returns further ones by name: those that administrators added.
+    ``find`` looks up a realm that an administrator has added, by its name.
     """
 
     def __init__(
@@ -239,7 +239,7 @@ class Realms:
         await found.check(user, password)
 
     def get(self, name: str) -> Realm:
-        """Returns a realm. Raises ``KvorumError`` if this version does not have it."""
+        """Returns a realm. Raises ``KvorumError`` if it is unknown or can't check passwords."""
         found = self._realms.get(name) or self._find(name)
         if found is None:
             raise KvorumError(f"realm '{name}' does not exist, or can't check passwords")

@@ -57,11 +57,11 @@ class SecondFactor:
         return json.dumps(asked, separators=(",", ":"))
 
     async def check(self, user: str, kind: str, answer: str, asked: str = "") -> None:
-        """Return if the answer is correct, and record that it was used.
+        """Verify the answer for a second factor, and record that it was used.
 
-        ``asked`` is the challenge of this login. The answer of an app or a security key is accepted once in
-        the cluster, or without quorum once on each node. Raises ``AuthenticationError`` for a wrong answer,
-        and ``NoQuorum`` if the use of a recovery key can't be recorded.
+        ``asked`` is the challenge of this login. The answer of an app or a security key is accepted only once
+        in the whole cluster. Without quorum, it is accepted once on each node. Raises ``AuthenticationError``
+        for a wrong answer, and ``NoQuorum`` if the use of a recovery key can't be recorded.
         """
         factors = read_factors(self._store).of(user)
         after = self._taken(user, factors, kind, answer, asked)
@@ -145,7 +145,7 @@ class SecondFactor:
 
 
 def _challenge_for_keys(asked: str) -> str | None:
-    """Returns what security keys had to sign for a login, or ``None`` if none was asked."""
+    """Returns the WebAuthn challenge within a login's challenge, or ``None`` if it has none."""
     try:
         challenge = json.loads(asked)["webauthn"]["publicKey"]["challenge"]
     except (ValueError, LookupError, TypeError):

@@ -1,7 +1,7 @@
-"""Ends the sessions of users: all tickets that were issued before become invalid, on every node.
+"""Ends the sessions of users: all their existing tickets become invalid, on every node.
 
-The file ``sessions.json`` contains the times at which sessions were ended (Unix seconds), for as long as a
-ticket is valid:
+The file ``sessions.json`` contains the times at which sessions were ended (Unix seconds). An entry is kept
+until all older tickets have expired:
 
     {"joe@pve": 1764309600}
 """

@@ -18,8 +18,7 @@ from cryptography.hazmat.primitives.asymmetric import padding, rsa
 from kvorum.core.errors import AuthenticationError
 
 CLOCK_TOLERANCE_S = 300
-"""The greatest difference between two nodes' clocks at which they accept each other's
-statements, in seconds."""
+"""The maximum clock skew at which nodes accept each other's statements, in seconds."""
 
 Clock = Callable[[], float]
 """Returns Unix seconds."""
@@ -50,7 +49,10 @@ def public_key(pem: bytes) -> rsa.RSAPublicKey:
 
 
 def sign(key: rsa.RSAPrivateKey, text: str, about: str = "") -> str:
-    """Sign a statement. ``about`` is signed, too, but not part of the result; verifying needs it again."""
+    """Sign a statement.
+
+    The signature also covers ``about``, which is not included in the result. The verifier must supply it.
+    """
     return f"{text}::{base64.b64encode(signature(key, text, about)).decode()}"
 
 
@@ -88,9 +90,9 @@ def signed_by(keys: Sequence[rsa.RSAPublicKey], signature: bytes, text: str, abo
 
 
 def age_s(hexadecimal: str, now: float) -> float | None:
-    """Returns the seconds since a time, or ``None`` if the text is invalid.
+    """Returns the age of a timestamp in seconds, or ``None`` if the timestamp is invalid.
 
-    The time is in Unix seconds, as 8 to 12 hexadecimal digits.
+    The timestamp is in Unix seconds, as 8 to 12 hexadecimal digits.
     """
     if not 8 <= len(hexadecimal) <= 12:
         return None

@@ -2,8 +2,8 @@
 
 Attempts for the same address and user are handled one after another. If too many are waiting, for this pair
 or in total, further ones are refused at once. An IPv6 address counts as its network. Failures for a user from
-all addresses are counted, too, so an attacker with many addresses is slowed down, and the user is not locked
-out. The number of entries is limited; the oldest are dropped first.
+all addresses are counted, too, which slows down an attacker with many addresses without locking the user out.
+The number of entries is limited; the oldest are dropped first.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ MAX_ENTRIES = 10_000
 MAX_WAITING = 8
 MAX_WAITING_IN_ALL = 256
 FAILURES_AS_ONE = 16
-"""The number of failures for a user from all addresses that counts as one from a single address."""
+"""This many failures for a user across all addresses cause the same delay as one from a single address."""
 
 
 _EVERYWHERE = "everywhere"

@@ -7,18 +7,19 @@
     node:FROM:TO:CALL:HEXTIME::SIGNATURE  one call from a node's root daemon, for a minute
     parameters:NUMBER::SIGNATURE          the parameters of that call, once
 
-The challenge is percent-encoded JSON. Its user, and the user and path of a console, are covered by the
-signature but not part of the text.
+The challenge is percent-encoded JSON. The signature of a challenge also covers its user, and that of a
+console ticket its user and path. These values are not part of the ticket's text.
 
 A node's ticket is valid for one verb and path at one node. So a compromised front end can't use the tickets
 that pass through it for anything else. The parameters of the call are signed separately, together with the
-ticket and a random number, so that they can't be replaced or repeated.
+ticket and a nonce (``NUMBER``), so that they can't be replaced or replayed.
 
 A SPICE ticket is sent as a host name, which clients convert to lower case and GLib limits to 1,021
-characters. So its signature is in base32. The ticket only keeps strangers out of the proxies; the guest's
-node knows its user and checks the password.
+characters. So its signature is in base32. The ticket only grants passage through the proxies. The guest's
+node knows the session's user and checks the password.
 
-Clocks may differ by ``CLOCK_TOLERANCE_S``, which is added at both ends of each period.
+To allow for clock skew, every ticket is accepted up to ``CLOCK_TOLERANCE_S`` before its time. SPICE and node
+tickets are also accepted for that long after they expire.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ from kvorum.core.spice_names import PREFIX
 TICKET_LIFETIME_S = 2 * 3600
 NODE_TICKET_LIFETIME_S = 60
 NODE_WORD_COUNTS_S = NODE_TICKET_LIFETIME_S + 2 * CLOCK_TOLERANCE_S
-"""The longest time for which a node's ticket can be valid, for any difference of the clocks."""
+"""The longest time for which a node's ticket can be valid, including the tolerated clock skew."""
 CHALLENGE_LIFETIME_S = 300
 _CHALLENGE = "PVE:!tfa!"
 CONSOLE_TICKET_LIFETIME_S = 40
@@ -86,7 +87,7 @@ def challenge_ticket(key: rsa.RSAPrivateKey, user: str, challenge: str, now: flo
 
 
 def challenge_of(keys: Sequence[rsa.RSAPublicKey], ticket: str, user: str, now: float) -> str | None:
-    """Returns the challenge that this user recently got with this ticket, or ``None``."""
+    """Returns the challenge in this user's second-factor ticket, or ``None`` if it is invalid or expired."""
     statement = verified(keys, ticket, user) or ""
     prefix, _, issued = statement.rpartition(":")
     if not prefix.startswith(_CHALLENGE) or not _counts(issued, now, CHALLENGE_LIFETIME_S):
@@ -163,7 +164,7 @@ def parameters_signature(
 ) -> str:
     """Returns the signature for the parameters of the call that ``ticket`` is for.
 
-    ``number`` is used only once.
+    ``number`` is a nonce, by which the receiver detects a replay.
     """
     return sign(key, f"parameters:{number}", f"{ticket}\0{_digest(parameters)}")
 
@@ -171,7 +172,10 @@ def parameters_signature(
 def parameters_number(
     keys: Sequence[rsa.RSAPublicKey], word: str, ticket: str, parameters: Sequence[tuple[str, str]]
 ) -> str | None:
-    """Returns the number in such a signature, or ``None`` if it is for another call or other parameters."""
+    """Returns the nonce in a ``parameters_signature``, or ``None`` if it is not valid for this call.
+
+    The signature must match both ``ticket`` and ``parameters``.
+    """
     statement = verified(keys, word, f"{ticket}\0{_digest(parameters)}") or ""
     prefix, _, number = statement.partition(":")
     return number if prefix == "parameters" and number else None

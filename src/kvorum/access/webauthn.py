@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from fido2.webauthn import AttestedCredentialData
 
 MAX_KEYS = 10
-"""For each user. The ticket of a login names them all."""
+"""The maximum number of keys per user. The challenge ticket of a login lists them all."""
 _ANSWERED = 16
 _TIMEOUT_MS = 120_000
 _DATACENTER = "datacenter.cfg"
@@ -44,7 +44,7 @@ class RelyingParty:
     """The site that keys are registered for."""
 
     id: str
-    """A domain without port. Pages below it belong to it too."""
+    """The site's domain, without a port. With ``subdomains``, its subdomains belong to the site too."""
     name: str
     origin: str = ""
     subdomains: bool = True
@@ -85,7 +85,7 @@ class RelyingParty:
         return origin == self.origin if self.origin else host == self.id
 
     def server(self) -> Fido2Server:
-        """Returns the library's server. It is loaded at the first use, since few users have keys."""
+        """Returns a ``Fido2Server`` for this site. fido2 is imported lazily, since few users have keys."""
         from fido2.server import Fido2Server, reject_cross_origin
         from fido2.webauthn import PublicKeyCredentialRpEntity
 
@@ -125,9 +125,9 @@ def creation_options(
 def new_key(
     party: RelyingParty, id: str, description: str, now: float, challenge: str, answer: str
 ) -> SecurityKey:
-    """Returns the key that has answered the challenge, which is in base64 as in the options.
+    """Verify a new key's answer to ``challenge``, and return the key.
 
-    Raises ``ValueError`` for a wrong answer.
+    ``challenge`` is in base64, as in ``creation_options``. Raises ``ValueError`` for a wrong answer.
     """
     state = {"challenge": challenge, "user_verification": None}
     try:
@@ -157,9 +157,10 @@ def request_options(party: RelyingParty, keys: Sequence[SecurityKey]) -> dict[st
 def used_key(
     party: RelyingParty, keys: Sequence[SecurityKey], challenge: str, answer: str
 ) -> SecurityKey | None:
-    """Returns the key that has answered a login's challenge, as it is after this use, or ``None``.
+    """Returns the key that answered a login's challenge, with its use recorded, or ``None`` if none did.
 
-    ``challenge`` is in base64, as in the options. A key whose counter went back was copied and is refused.
+    ``challenge`` is in base64, as in ``request_options``. A key whose signature counter did not increase may
+    have been cloned and is refused, unless its counter is always 0.
     """
     from fido2.webauthn import AuthenticationResponse
 

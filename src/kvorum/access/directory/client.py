@@ -1,6 +1,6 @@
-"""Asks a directory server by LDAP.
+"""Queries a directory server over LDAP.
 
-All functions block, for ``TIMEOUT_S`` at most for each answer. ``connection`` is an ``LDAPObject``.
+All functions block. They wait at most ``TIMEOUT_S`` for each answer. ``connection`` is an ``LDAPObject``.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from kvorum.core.errors import AuthenticationError, KvorumError
 
 TIMEOUT_S = 15
 PAGE = 500
-"""Entries in one answer. Active Directory sends 1,000 at most."""
+"""The number of entries per page of search results. Active Directory sends at most 1,000."""
 MEMBERS = ("member", "uniqueMember")
 _log = logging.getLogger(__name__)
 
@@ -64,7 +64,7 @@ def check_password(directory: Directory, connection: Any, user: str, password: s
 
 
 def check_connection(directory: Directory, connection: Any) -> None:
-    """Log in with the realm's own account. Raises ``KvorumError`` with the reason if that fails."""
+    """Bind as the realm's ``bind_dn``. Raises ``KvorumError`` with the reason if that fails."""
     with _explained():
         _bind(directory, connection)
 
@@ -89,7 +89,7 @@ def read(directory: Directory, connection: Any) -> tuple[list[FoundUser], list[F
 
 
 def normalized(dn: str) -> str:
-    """Returns a DN in the form in which equal ones are equal texts."""
+    """Returns a DN in canonical form, so that DNs can be compared as strings."""
     from ldap import DECODING_ERROR
     from ldap.dn import dn2str, str2dn
 
@@ -113,7 +113,7 @@ def _explained() -> Iterator[None]:
 
 
 def _bind(directory: Directory, connection: Any) -> None:
-    """Log in with the realm's own account, or without one."""
+    """Bind as the realm's ``bind_dn``, or anonymously if it has none."""
     import ldap
 
     if directory.bind_dn and not directory.password:
@@ -129,7 +129,7 @@ def _login(connection: Any, dn: str, password: str) -> None:
 
 
 def _dn_of(directory: Directory, connection: Any, user: str) -> str:
-    """Returns the only entry with this name. Raises ``AuthenticationError`` if there is none, or several."""
+    """Returns the user's DN. Raises ``AuthenticationError`` unless exactly one entry matches."""
     import ldap
     from ldap.filter import escape_filter_chars
 
@@ -168,7 +168,7 @@ def _search(
     while True:
         asked = connection.search_ext(base, ldap.SCOPE_SUBTREE, condition, attributes, serverctrls=[page])
         _, rows, _, controls = connection.result3(asked, timeout=TIMEOUT_S)
-        yield from ((str(dn), found) for dn, found in rows if dn)  # others are referrals
+        yield from ((str(dn), found) for dn, found in rows if dn)  # rows without a DN are referrals
         page.cookie = next((one.cookie for one in controls if one.controlType == page.controlType), "")
         if not page.cookie:
             return
@@ -194,7 +194,7 @@ def _members(connection: Any, dn: str, found: Attributes) -> Iterator[str]:
 
 
 def _text(found: Attributes, name: str) -> str:
-    """Returns the first value of an attribute. Their names ignore case."""
+    """Returns the first value of an attribute. Attribute names are case-insensitive."""
     values = next((values for key, values in found.items() if key.casefold() == name.casefold()), [])
     return values[0].decode("utf-8", "replace").strip() if values else ""
 
@@ -206,7 +206,7 @@ def _first_value(dn: str) -> str:
 
 
 def _cause(error: Exception) -> str:
-    """Returns what the library says, without its structure."""
+    """Returns the message of a python-ldap error: its ``desc`` and ``info``."""
     told = error.args[0] if error.args and isinstance(error.args[0], dict) else {}
     parts = [str(told[key]).strip() for key in ("desc", "info") if told.get(key)]
     return ", ".join(dict.fromkeys(parts)) or type(error).__name__

@@ -1,7 +1,8 @@
-"""Connects to a directory server, with TLS by Python's ``ssl``.
+"""Connects to a directory server, and uses Python's ``ssl`` for TLS.
 
-The LDAP library gets one end of a pair of sockets, and we carry its bytes. Its own TLS would wait without end
-for a silent server. This way, closing the pair ends any call of the library at once.
+The LDAP library gets one end of a socket pair, and this module relays between the other end and the server.
+The library's own TLS would wait forever for a silent server. Closing the socket pair, however, ends any call
+of the library at once.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from kvorum.core.errors import KvorumError
 
 CONNECT_S = 5.0
 START_TLS = "1.3.6.1.4.1.1466.20037"
-"""The request to encrypt a connection (RFC 4511, section 4.14)."""
+"""The OID of the StartTLS request (RFC 4511, section 4.14)."""
 _VERSIONS = {
     "tlsv1": ssl.TLSVersion.TLSv1,
     "tlsv1_1": ssl.TLSVersion.TLSv1_1,
@@ -37,7 +38,7 @@ class Unreachable(KvorumError):
 
 @asynccontextmanager
 async def connected(directory: Directory) -> AsyncIterator[Any]:
-    """Provide an ``LDAPObject`` at the first server that answers. Raises ``Unreachable`` if none does."""
+    """Yield an ``LDAPObject`` for the first server that answers. Raises ``Unreachable`` if none does."""
     import ldap
 
     context = tls_context(directory) if directory.start_tls or directory.urls[0][:5] == "ldaps" else None
@@ -63,7 +64,7 @@ async def connected(directory: Directory) -> AsyncIterator[Any]:
 
 
 def tls_context(directory: Directory) -> ssl.SSLContext:
-    """Returns how the server is checked. Raises ``KvorumError`` for certificates that can't be read."""
+    """Returns the directory's TLS context. Raises ``KvorumError`` if a certificate can't be read."""
     place = Path(directory.certificates)
     try:
         if not directory.verify:
@@ -73,8 +74,8 @@ def tls_context(directory: Directory) -> ssl.SSLContext:
             context = ssl.create_default_context(capath=str(place))
         else:
             context = ssl.create_default_context(cafile=str(place))
-        # Companies' authorities often lack what the strict rules ask for. The server's own certificate may be
-        # given instead of an authority.
+        # The certificates of company CAs often fail the strict X.509 checks. The administrator may also trust
+        # the server's own certificate instead of a CA.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         if directory.client_certificate:
@@ -103,7 +104,7 @@ async def _first(
 
 
 async def _encrypt(connection: Any, writer: asyncio.StreamWriter, context: ssl.SSLContext, url: str) -> None:
-    """Ask the server for TLS, and begin it."""
+    """Upgrade the connection to TLS with StartTLS."""
     import ldap
     from ldap.extop import ExtendedRequest
 
@@ -118,7 +119,7 @@ async def _encrypt(connection: Any, writer: asyncio.StreamWriter, context: ssl.S
 
 
 async def _carry(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Pass on all bytes, then the end."""
+    """Copy from ``reader`` to ``writer`` until EOF or an error, then close ``writer``."""
     try:
         while data := await reader.read(1 << 16):
             writer.write(data)

@@ -43,14 +43,14 @@ class DirectoryRealm(Realm):
             raise DeadlineExceeded(f"the server of realm '{self.name}' did not answer in time") from None
         except AuthenticationError:
             raise
-        except KvorumError as error:  # its text names servers, and the caller is still unknown
+        except KvorumError as error:  # only logged: it names servers, and the caller is not logged in
             _log.warning("realm '%s': %s", self.name, error)
             raise KvorumError(
                 f"realm '{self.name}' can't check passwords now; see the reason in the journal of pvedaemon"
             ) from None
 
     async def check_connection(self) -> None:
-        """Log in with the realm's own account. Raises ``KvorumError`` with the reason if that fails."""
+        """Bind as the realm's ``bind_dn``. Raises ``KvorumError`` with the reason if that fails."""
         await self._run(client.check_connection)
 
     async def read(self) -> tuple[list[FoundUser], list[FoundGroup]]:

@@ -19,7 +19,7 @@ SYNCED = ("comment", "email", "firstname", "keys", "lastname")
 
 @dataclass(frozen=True, slots=True)
 class Directory:
-    """A directory, and where its users and groups are."""
+    """The settings for connecting to a directory, and for finding its users and groups."""
 
     urls: tuple[str, ...]
     """The servers, in the order in which they are asked."""
@@ -41,7 +41,7 @@ class Directory:
     group_attribute: str = "cn"
     group_filter: str = ""
     properties: Mapping[str, str] = field(default_factory=dict)
-    """The properties of users with their attributes: ``{"email": "mail"}``."""
+    """The LDAP attribute for each user property, such as ``{"email": "mail"}``."""
 
     @classmethod
     def of(cls, entry: RealmEntry, password: str = "") -> Directory:

@@ -1,6 +1,6 @@
-"""Brings the users and groups of a directory into user.cfg. Pure.
+"""Syncs the users and groups of a directory into user.cfg. Pure.
 
-A group has the name ``NAME-REALM``, so it is never one that was made by hand.
+A synced group is named ``NAME-REALM``, to keep it apart from groups that were created by hand.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ class SyncOptions:
     groups: bool = True
     enable_new: bool = True
     vanished: frozenset[str] = frozenset()
-    """What is removed when the directory no longer has it: ``acl``, ``entry`` and ``properties``."""
+    """What to remove if it has vanished from the directory: any of ``acl``, ``entry`` and ``properties``."""
 
     @classmethod
     def of(cls, given: Mapping[str, str], defaults: str) -> SyncOptions:
-        """Returns the options of a request, completed by ``sync-defaults-options`` of the realm."""
+        """Returns the options of a request, with the realm's ``sync-defaults-options`` as defaults."""
         try:
             merged = {**property_string.parse(defaults), **given}
             enable_new = property_string.boolean(merged.get("enable-new", "1"))
@@ -57,9 +57,10 @@ def synchronize(
     options: SyncOptions,
     say: Callable[[str], None],
 ) -> None:
-    """Change ``draft`` to what the directory has. ``say`` gets a line for each change.
+    """Update ``draft`` to match the directory. ``say`` gets a line for each change.
 
-    Raises ``KvorumError`` if everything would be removed, which only a wrong setting explains.
+    Raises ``KvorumError`` if the search found no users or no groups, and all existing ones would therefore
+    lose their entries or permissions. That points to a wrong base or filter.
     """
     users, groups = found
     known = {}
@@ -146,7 +147,7 @@ def _require_some(what: str, found: Mapping[str, object], present: set[str], opt
 
 
 def _valid(name: str, properties: Mapping[str, str], say: Callable[[str], None]) -> dict[str, Any]:
-    """Returns the properties without those that a user can't have."""
+    """Returns a user's properties, without the email address if it is invalid."""
     valid: dict[str, Any] = dict(properties)
     try:
         names.email(valid.get("email", ""))

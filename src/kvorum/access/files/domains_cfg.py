@@ -50,7 +50,7 @@ class RealmEntry:
         return self.flag("default")
 
     def flag(self, name: str, default: bool = False) -> bool:
-        """Returns a boolean option. A text that is neither true nor false counts as the default."""
+        """Returns a boolean option: true if its value is empty, ``default`` if it is missing or invalid."""
         text = self.options.get(name)
         try:
             return default if text is None else text == "" or property_string.boolean(text)

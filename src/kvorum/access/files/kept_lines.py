@@ -1,6 +1,6 @@
 """Writes files with one record per line, and changes only the lines of changed records.
 
-A parser records which records each line contains (``KeptLine``). ``merged`` then writes the file with the
+A parser notes which records each line contains (``KeptLine``). ``merged`` then writes the file with the
 current records. Lines without records, such as comments, are preserved.
 """
 
@@ -21,7 +21,7 @@ class KeptLine(Generic[K]):
 
     raw: str
     records: Mapping[K, str] = field(default_factory=dict)
-    """The records in this line: the key of each, and its text when it is written."""
+    """The records in this line, by key, each with its rendered text at the time it was read."""
 
 
 def merged(
@@ -32,7 +32,8 @@ def merged(
 ) -> str:
     """Returns the text of the file with these records.
 
-    ``write`` returns the lines for some records. A new record is added after the last line of its ``kind``.
+    ``write`` renders the records with the given keys as lines. A new record is added after the last line of
+    its ``kind``.
     """
     groups: list[list[str]] = []
     last: dict[str, int] = {}

@@ -98,7 +98,7 @@ def acl_path(text: str) -> str:
 
 
 def email(text: str) -> str:
-    """An e-mail address, or an empty text."""
+    """An e-mail address, or an empty string."""
     if text and (not _EMAIL.fullmatch(text) or not text.isprintable()):
         raise ValueError(f"value '{text}' does not look like a valid email address")
     return text

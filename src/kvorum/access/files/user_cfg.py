@@ -9,10 +9,11 @@
 
 Texts are percent-encoded if they contain a colon, a per cent sign or anything but printable ASCII.
 
-Nothing is lost that this version does not understand. A line that is of another kind, invalid, or repeats a
-name is preserved (``UserConfig.others``), has no effect and is reported (``UserConfig.problems``). Additional
-fields are kept after the known ones. An invalid name in a list is ignored; the other names in the line still
-count. An edit changes only the lines of what it changes.
+Content that this version does not understand is preserved. A line that has an unknown kind, is invalid or
+repeats a name has no effect; it is kept in ``UserConfig.others`` and reported in ``UserConfig.problems``.
+Additional fields are kept after the known ones. An invalid name in a list has no effect, and the other names
+still count; only in a pool's line does it make the whole line invalid. An edit rewrites only the lines that
+it affects.
 """
 
 from __future__ import annotations
@@ -41,9 +42,9 @@ class Token:
     """An API token, without its secret."""
 
     expire: int = 0
-    """Unix seconds, or 0 if it expires with its user."""
+    """The expiry time in Unix seconds, or 0 if the token expires with its user."""
     privsep: bool = True
-    """Whether it only has the permissions that were granted to itself, limited to those of its user."""
+    """Privilege separation: whether the token has only its own permissions, limited to those of its user."""
     comment: str = ""
     more: tuple[str, ...] = ()
 
@@ -54,7 +55,7 @@ class User:
 
     enable: bool = True
     expire: int = 0
-    """Unix seconds, or 0 for never."""
+    """The expiry time in Unix seconds, or 0 for never."""
     firstname: str = ""
     lastname: str = ""
     email: str = ""
@@ -102,7 +103,7 @@ class Grant:
 
 
 _Key: TypeAlias = tuple[str, str | Grant]
-"""The subject of a line: its kind, and a name or a grant."""
+"""The key of a record: its kind, and a name or a grant, such as ``("user", "joe@pve")``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,7 +119,7 @@ class UserConfig:
     others: tuple[str, ...] = ()
     """The lines that are not understood, unchanged."""
     problems: tuple[Problem, ...] = field(default=(), compare=False)
-    """The reasons why lines are not understood, except comments."""
+    """The reason for each line that is not understood. Comments are not reported."""
     source: tuple[KeptLine[_Key], ...] = field(default=(), compare=False, repr=False)
     """The file that was read."""
 
@@ -128,7 +129,7 @@ class UserConfig:
         return _Reader().read(text)
 
     def render(self) -> str:
-        """Returns the text of the file: the original with the lines that have changed."""
+        """Returns the text of the file: the original text, with only the changed lines rewritten."""
         records = self._records()
         grants = [("acl", grant) for grant in sorted(self.grants)]
 
@@ -271,7 +272,7 @@ class _Reader:
         return replace(config, others=tuple(others), problems=tuple(problems), source=source)
 
     def _take(self, line: str) -> tuple[_Key, ...]:
-        """Parse one line and return its subjects. Raises ``ValueError`` if it is not understood."""
+        """Parse one line and return the keys of its records. Raises ``ValueError`` if it is invalid."""
         kind, *fields = line.split(":")
         if fields and not stripped(fields[-1]):
             fields.pop()

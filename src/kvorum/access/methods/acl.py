@@ -63,7 +63,7 @@ def _row(grant: Grant) -> AclRow:
 
 @method("GET", "/access/acl", permission=LoggedIn(), commands=(Command("pveum acl list"),))
 async def read_acl(ctx: Context, p: NoParameters) -> list[AclRow]:
-    """Get Access Control List (ACLs): the entries on paths whose rights the caller may audit or change."""
+    """Get the access control list (ACL), limited to the entries that the caller may audit or change."""
     whole = ctx.allowed("/access", "Sys.Audit") or ctx.allowed("/access", "Permissions.Modify")
     grants = sorted(read_users(ctx.store).grants)
     return [_row(g) for g in grants if whole or ctx.allowed(g.path, "Permissions.Modify")]

@@ -115,7 +115,7 @@ async def create_realm(ctx: Context, p: NewRealm) -> None:
 
 
 async def _check(p: RealmSettings, entry: RealmEntry, password: str) -> None:
-    """Check that the settings fit together and, if asked, that the server accepts them."""
+    """Check that the settings are consistent and, with ``check-connection``, that they work."""
     if entry.type == "openid":
         require_safe(entry.options["issuer-url"])
         if p.check_connection:
@@ -139,7 +139,7 @@ async def read_realm(ctx: Context, p: RealmPath) -> dict[str, object]:
     entry = read_realms(ctx.store).get(p.realm)
     file = ctx.store.read(domains_cfg.FILE)
     shown: dict[str, object] = {"type": entry.type, **entry.shown()}
-    for name in SECRETS:  # a file that was written by hand may have one
+    for name in SECRETS:  # a hand-edited domains.cfg may contain secrets
         shown.pop(name, None)
     return {**shown, "digest": file.digest} if file is not None else shown
 
@@ -188,7 +188,7 @@ async def update_realm(ctx: Context, p: ChangedRealm) -> None:
     commands=(Command("pveum realm delete", "realm"),),
 )
 async def delete_realm(ctx: Context, p: RealmPath) -> None:
-    """Delete an authentication server; its users stay and can't log in."""
+    """Delete an authentication server. Its users remain, but can no longer log in."""
 
     def edit(draft: Draft) -> None:
         draft.realms = draft.realms.remove(p.realm)
@@ -211,7 +211,7 @@ class Sync(RealmPath):
     scope: Literal["users", "groups", "both"] | None = Field(None, description="What to sync.")
 
     def given(self) -> dict[str, str]:
-        """Returns the given options as in 'sync-defaults-options'."""
+        """Returns the given options as strings, in the format of 'sync-defaults-options'."""
         values = self.model_dump(by_alias=True, exclude_none=True, exclude={"realm", "dry_run"})
         return {key: str(int(value)) if isinstance(value, bool) else value for key, value in values.items()}
 
@@ -230,7 +230,7 @@ class Sync(RealmPath):
     commands=(Command("pveum realm sync", "realm"),),
 )
 async def sync(ctx: Context, p: Sync) -> Work:
-    """Bring users and groups of an LDAP or AD realm into user.cfg; groups get the name NAME-REALM."""
+    """Sync the users and groups of an LDAP or AD realm into user.cfg. Groups are named NAME-REALM."""
     realm = directory_realm(ctx.store, p.realm)
     defaults = read_realms(ctx.store).get(p.realm).options.get("sync-defaults-options", "")
     options = SyncOptions.of(p.given(), defaults)
@@ -241,7 +241,7 @@ async def sync(ctx: Context, p: Sync) -> Work:
         lines: list[str] = []
 
         def edit(draft: Draft) -> None:
-            lines.clear()  # it starts again if somebody else has changed the file meanwhile
+            lines.clear()  # the edit is repeated if someone else has changed the files in the meantime
             before = draft.users, draft.tokens, draft.factors
             synchronize(draft, p.realm, found, options, lines.append)
             if p.dry_run:

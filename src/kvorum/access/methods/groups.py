@@ -95,7 +95,7 @@ async def update_group(ctx: Context, p: GroupSettings) -> None:
     commands=(Command("pveum group delete", "groupid", aliases=("pveum groupdel",)),),
 )
 async def delete_group(ctx: Context, p: GroupPath) -> None:
-    """Delete group, with its rights; the users stay."""
+    """Delete a group and its permissions. Its members are not deleted."""
 
     def edit(draft: Draft) -> None:
         draft.users = edits.remove_group(draft.users, p.groupid)

@@ -41,7 +41,7 @@ from kvorum.interface import (
 from kvorum.store import ClusterLog, Severity
 
 _TICKET = "PVE:"
-"""The start of a ticket. A ticket can be used instead of the password."""
+"""The prefix of a ticket. A client renews its ticket by sending it as the password."""
 
 
 class Login(Parameters):
@@ -118,7 +118,7 @@ class PermissionsOf(Parameters):
 
 @method("GET", "/access/ticket", permission=Anyone())
 async def login_form(ctx: Context, p: NoParameters) -> None:
-    """Dummy, for clients that ask before they log in."""
+    """Does nothing. It exists for clients that request this path before they log in."""
 
 
 @method(
@@ -153,7 +153,7 @@ async def login(ctx: Context, p: Login) -> Ticket:
 
 
 def logged_in(ctx: Context, user: str, challenge: str | None) -> Ticket:
-    """Returns the answer to a login: a ticket, or with ``challenge`` what still has to be proved."""
+    """Returns the answer to a login. With ``challenge``, its ticket only asks for the second factor."""
     authentication = ctx.service(Authentication)
     if challenge is not None:
         ticket, csrf = authentication.challenge(user, challenge)

@@ -28,7 +28,7 @@ _log = logging.getLogger(__name__)
 
 
 class Subdirectory(TypedDict):
-    """One method of this part."""
+    """An entry in the index of ``/access/openid``."""
 
     subdir: str
 
@@ -58,7 +58,7 @@ async def index(ctx: Context, p: NoParameters) -> list[Subdirectory]:
 
 @method("POST", "/access/openid/auth-url", permission=Anyone(), protected=True)
 async def auth_url(ctx: Context, p: LoginPlace) -> str:
-    """Get the address of the provider where the user logs in."""
+    """Get the URL of the provider's login page."""
     place = urlsplit(p.redirect_url)
     if place.scheme not in ("http", "https") or not place.hostname:
         raise ParameterError({"redirect-url": "must be the address of the web page, such as https://…"})
@@ -69,7 +69,7 @@ async def auth_url(ctx: Context, p: LoginPlace) -> str:
 
 @method("POST", "/access/openid/login", permission=Anyone(), protected=True)
 async def login(ctx: Context, p: ProvidersAnswer) -> Ticket:
-    """Log in with the code that the provider gave. A user's second factor is asked for as at any login."""
+    """Log in with the provider's authorization code. A user with a second factor is still asked for it."""
     async with ctx.service(Throttle).attempt(ctx.identity.address, f"openid {ctx.identity.address}"):
         who = "openid"
         try:
@@ -102,7 +102,7 @@ async def _provider(ctx: Context, realm: str) -> Provider:
         raise ParameterError({"realm": f"no realm '{realm}' of type openid"})
     try:
         description = await ctx.service(Providers).describe(entry.options.get("issuer-url", ""))
-    except KvorumError as error:  # its text names servers, and the caller is still unknown
+    except KvorumError as error:  # only logged: it names servers, and the caller is not logged in
         _log.warning("realm '%s': %s", realm, error)
         raise KvorumError(
             f"can't use the provider of realm '{realm}' now; see the reason in the journal of pvedaemon"

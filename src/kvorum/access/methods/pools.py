@@ -1,6 +1,6 @@
 """The API methods that change pools.
 
-The pool is in the path or a parameter. The package ``node`` reads pools.
+The pool's name is either part of the path or a parameter. The methods that read pools are in ``node``.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ async def update_pool(ctx: Context, p: ChangedPool) -> None:
 
 @method("PUT", "/pools/{poolid}", permission=_ALLOCATE, protected=True)
 async def update_pool_in_path(ctx: Context, p: ChangedPool) -> None:
-    """Update pool data (the older form, without pools in pools)."""
+    """Update pool data. This older form does not support nested pools."""
     await _update(ctx, p)
 
 
@@ -85,7 +85,7 @@ async def delete_pool(ctx: Context, p: PoolPath) -> None:
 
 @method("DELETE", "/pools/{poolid}", permission=_ALLOCATE, protected=True)
 async def delete_pool_in_path(ctx: Context, p: PoolPath) -> None:
-    """Delete pool (the older form, without pools in pools)."""
+    """Delete pool. This older form does not support nested pools."""
     await _delete(ctx, p)
 
 

@@ -1,4 +1,4 @@
-"""The settings of realms as parameters, and which kind of realm has which."""
+"""The API parameters for realm settings, and the settings that each type of realm supports."""
 
 from __future__ import annotations
 
@@ -30,14 +30,14 @@ SETTINGS = {
 }
 """The settings that domains.cfg has for each kind of realm."""
 SECRETS = {"password": ("ldap", "ad"), "client-key": ("openid",)}
-"""Parameters that are kept in priv/ instead, with the kinds of realms that have them."""
+"""Parameters that are stored in priv/ instead of domains.cfg, with the realm types that have them."""
 REQUIRED = {
     "ldap": ("server1", "base_dn", "user_attr"),
     "ad": ("server1", "domain"),
     "openid": ("issuer-url", "client-id"),
 }
 ENCRYPTED = {"mode": "ldaps", "verify": "1"}
-"""The default settings of a new realm."""
+"""The defaults of a new LDAP or AD realm, unless ``mode`` or ``secure`` is given."""
 
 _ATTRIBUTE = "^[A-Za-z][A-Za-z0-9-]*$"
 
@@ -168,7 +168,7 @@ class RealmSettings(RealmPath):
 
     @property
     def secret(self) -> str | None:
-        """The secret that the realm's server knows, whatever its name."""
+        """The realm's secret: ``password`` for LDAP and AD, ``client-key`` for OpenID Connect."""
         return self.password or self.client_key
 
     def given(self, kind: str) -> dict[str, str]:

@@ -155,8 +155,11 @@ async def types_of(ctx: Context, p: TypesOf) -> dict[str, object]:
 
 @method("POST", "/access/tfa/{userid}", permission=_CHANGE, protected=True, allow_token=False)
 async def add_factor(ctx: Context, p: NewFactor) -> dict[str, object]:
-    """Add a TFA entry to the user: a generator whose present password is shown, a security key, or recovery
-    keys. The first call for a security key returns its challenge, and the second one has its answer."""
+    """Add a TFA entry to the user: a TOTP generator, a security key, or recovery keys.
+
+    A generator must be confirmed with its current code. A security key takes two calls: the first returns a
+    challenge, and the second sends the key's answer.
+    """
     the_user(read_users(ctx.store), p.userid)
     if p.type not in ("totp", _WEBAUTHN, _RECOVERY):
         raise ParameterError(
@@ -195,7 +198,7 @@ async def add_factor(ctx: Context, p: NewFactor) -> dict[str, object]:
 
 
 def _key_challenge(ctx: Context, user: str) -> dict[str, object]:
-    """Returns what the browser asks a new security key."""
+    """Returns the WebAuthn options, including the challenge, with which the browser registers a new key."""
     keys = read_factors(ctx.store).of(user).webauthn
     if len(keys) >= MAX_KEYS:
         raise KvorumError(
@@ -207,7 +210,7 @@ def _key_challenge(ctx: Context, user: str) -> dict[str, object]:
 
 
 def _security_key(ctx: Context, p: NewFactor, now: float) -> SecurityKey:
-    """Returns the new security key, after it has answered its challenge."""
+    """Verify a new security key's answer to its challenge, and return the key."""
     if p.challenge is None or not _is_challenge(ctx, p.challenge, p.userid):
         raise ParameterError({"challenge": "is not valid for this user, or has expired; start again"})
     party = RelyingParty.required(ctx.store)
@@ -233,7 +236,7 @@ def _require_new(factors: UserFactors, key: SecurityKey) -> None:
 
 
 def _generator(p: NewFactor, now: float) -> TotpFactor:
-    """Returns the new generator, after the user has entered one of its passwords."""
+    """Verify the code that the user entered for a new TOTP generator, and return the factor."""
     if p.totp is None or p.value is None:
         missing = {"totp": p.totp, "value": p.value}
         raise ParameterError(

@@ -34,7 +34,7 @@ Email = Annotated[str, AfterValidator(names.email), Form(f"(?:{names.EMAIL})?")]
 
 
 def one_line(text: str) -> str:
-    """Returns a text if it has no control characters except tabs and newlines, else raises ``ValueError``."""
+    """Returns ``text``. Raises ``ValueError`` if it has control characters other than tabs and newlines."""
     if any(ord(c) < 32 and c not in "\n\t" for c in text):
         raise ValueError("must not contain control characters")
     return text
@@ -112,9 +112,10 @@ class UserRow(TypedDict):
 
 
 def require_root_for_root(ctx: Context, user: str) -> None:
-    """Raise ``PermissionDenied`` if anyone but root in person changes how root logs in.
+    """Raise ``PermissionDenied`` if ``user`` is root, and the caller is another user or an API token.
 
-    Otherwise, everyone who manages users could become root.
+    Call this before changing a user's account or credentials. Otherwise, everyone who manages users could
+    become root.
     """
     if user == ROOT and (ctx.identity.user != ROOT or ctx.identity.token is not None):
         raise PermissionDenied(f"Permission check failed (only {ROOT} in person may change '{ROOT}')")

@@ -1,4 +1,4 @@
-"""Talks to an OpenID Connect provider: its description, its codes, and the tokens that name the user."""
+"""The OpenID Connect client: discovery, the exchange of authorization codes, and the check of ID tokens."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from kvorum.access.openid.state import Attempt
 from kvorum.core.errors import AuthenticationError, KvorumError
 
 ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA")
-"""Signatures by a key that only the provider has."""
+"""The accepted signature algorithms. All are asymmetric, so only the provider can sign."""
 CLOCKS_S = 120
-"""The difference of clocks that is tolerated."""
+"""The tolerated clock skew, in seconds."""
 KNOWN_S = 300.0
-"""Seconds for which a provider's description is cached."""
+"""Seconds for which a provider's discovery document is cached."""
 _LIMIT = aiohttp.ClientTimeout(total=15, connect=5)
 _LARGEST = 1 << 20
 _LOOPBACK = ("localhost", "127.0.0.1", "::1")
@@ -28,12 +28,12 @@ _LOOPBACK = ("localhost", "127.0.0.1", "::1")
 
 @dataclass(slots=True)
 class Providers:
-    """The descriptions of providers, for a while: who is not logged in may ask for them."""
+    """Caches the providers' discovery documents, because anyone can trigger a download without a login."""
 
     known: dict[str, tuple[dict[str, Any], float]] = field(default_factory=dict)
 
     async def describe(self, issuer: str) -> dict[str, Any]:
-        """Returns what the provider says about itself (OpenID Connect Discovery 1.0)."""
+        """Returns the provider's discovery document (OpenID Connect Discovery 1.0)."""
         now = time.monotonic()
         if issuer in self.known and now - self.known[issuer][1] < KNOWN_S:
             return self.known[issuer][0]
@@ -55,7 +55,7 @@ class Provider:
     description: Mapping[str, Any]
 
     def login_url(self, attempt: Attempt, state: str) -> str:
-        """Returns the address where the user logs in."""
+        """Returns the URL of the provider's login page for this attempt."""
         options = self.entry.options
         query = {
             "response_type": "code",
@@ -72,7 +72,7 @@ class Provider:
         return f"{url}{'&' if urlsplit(url).query else '?'}{urlencode(query)}"
 
     async def claims(self, attempt: Attempt, code: str) -> dict[str, Any]:
-        """Exchange the provider's code for what it says about the user. Raises ``AuthenticationError``."""
+        """Exchange the authorization code for the user's claims. Raises ``AuthenticationError``."""
         client = self.entry.options.get("client-id", "")
         form = {
             "grant_type": "authorization_code",
@@ -109,7 +109,7 @@ _OPTIONAL = {"prompt": "prompt", "acr_values": "acr-values"}
 
 
 def require_safe(url: str) -> None:
-    """Raise ``KvorumError`` unless the address is encrypted, or on this machine."""
+    """Raise ``KvorumError`` unless the URL uses https, or http to localhost."""
     parts = urlsplit(url)
     if parts.scheme != "https" and not (parts.scheme == "http" and parts.hostname in _LOOPBACK):
         raise KvorumError(

@@ -1,6 +1,7 @@
 """Keeps the data about a login while the user is at the provider.
 
-It travels encrypted as the ``state`` of the request, so any node can finish the login, and nothing is stored.
+The data is encrypted and sent as the request's ``state`` parameter. So any node can finish the login, and
+nothing is stored.
 """
 
 from __future__ import annotations
@@ -18,14 +19,14 @@ LIFETIME_S = 600
 
 
 class Attempt(msgspec.Struct, frozen=True):
-    """One login."""
+    """One login attempt at an OpenID Connect provider."""
 
     realm: str
     redirect_url: str
     nonce: str
-    """The provider repeats it in the token that answers this request."""
+    """A random value that the provider must repeat in the ID token."""
     verifier: str
-    """The secret of PKCE (RFC 7636), without which the provider's code can't be used."""
+    """The PKCE code verifier (RFC 7636), without which the authorization code can't be used."""
 
     @classmethod
     def new(cls, realm: str, redirect_url: str) -> Attempt:
@@ -34,7 +35,7 @@ class Attempt(msgspec.Struct, frozen=True):
 
     @property
     def challenge(self) -> str:
-        """The hash of ``verifier`` that the provider gets first."""
+        """The PKCE code challenge: the hash of ``verifier``, which is sent with the login request."""
         digest = hashlib.sha256(self.verifier.encode()).digest()
         return base64.urlsafe_b64encode(digest).rstrip(b"=").decode()
 

@@ -1,4 +1,4 @@
-"""Finds the user that a provider's claims name, and brings their groups into user.cfg. Pure."""
+"""Maps a provider's claims to a user, and updates that user's groups in user.cfg. Pure."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from kvorum.access.files.user_cfg import Group, User
 from kvorum.core.errors import AuthenticationError
 
 _CLAIMS = {"subject": "sub", "username": "preferred_username", "upn": "upn"}
-"""Short names that ``username-claim`` may have."""
+"""The aliases that ``username-claim`` accepts, each with the claim that it stands for."""
 
 
 def user_of(realm: str, entry: RealmEntry, claims: Mapping[str, Any]) -> str:
@@ -34,7 +34,7 @@ def user_of(realm: str, entry: RealmEntry, claims: Mapping[str, Any]) -> str:
 
 
 def welcome(draft: Draft, realm: str, entry: RealmEntry, user: str, claims: Mapping[str, Any]) -> None:
-    """Add the user if the realm does that, and set the groups that the provider names."""
+    """Create an unknown user if the realm has ``autocreate``, and apply the groups in the claims."""
     options = entry.options
     if user not in draft.users.users:
         if not entry.flag("autocreate"):

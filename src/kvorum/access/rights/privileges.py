@@ -55,5 +55,7 @@ AREAS: Mapping[str, tuple[str, tuple[str, ...]]] = {
     "sdn": ("/sdn", _SDN),
     "mapping": ("/mapping", _MAPPING),
 }
-"""The path of each area and its privileges. The answer to a login contains them, so that the
-page knows what to offer."""
+"""The ACL path and the privileges of each area.
+
+The answer to a login lists those that the user has, so that the web page knows what to offer.
+"""
