@@ -1,4 +1,4 @@
-"""Reports about one node, and the rows of nodes and guests from the reports of all nodes."""
+"""Reports the state of this node, and builds the API's node and guest rows from all nodes' reports."""
 
 from kvorum.node.record import NodeRecord
 

@@ -12,7 +12,7 @@ from kvorum.core.errors import ParameterError
 def row(filename: str, pem: bytes) -> dict[str, object]:
     """Returns the API's row for the first certificate of a PEM file.
 
-    An invalid one only has its name and text.
+    For an invalid certificate, the row has only ``filename`` and ``pem``.
     """
     values: dict[str, object] = {"filename": filename, "pem": pem.decode("ascii", "replace")}
     try:

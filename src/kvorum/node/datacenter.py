@@ -140,7 +140,7 @@ def problems(text: str) -> tuple[Problem, ...]:
 
 
 def next_id_range(text: str) -> tuple[int, int]:
-    """Returns the first proposed VM id and the one after the last.
+    """Parse ``next-id``: returns the lower (inclusive) and upper (exclusive) bound of proposed VM ids.
 
     Raises ``ValueError`` for an empty range.
     """

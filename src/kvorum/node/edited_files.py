@@ -58,7 +58,10 @@ def problems(path: str, text: str) -> tuple[str, ...]:
 
 
 async def watch(store: Store, tell: Callable[[str], None]) -> None:
-    """Log the current errors and those in later changes. On one node, ``tell`` also gets the latter."""
+    """Log the errors in the cluster's files, now and after each change.
+
+    On one node of the cluster, errors that a change introduces are also passed to ``tell``.
+    """
     known = {path: _of(path, store.read(path)) for path in _CHECKS}
     for sentences in known.values():
         for sentence in sentences:

@@ -23,7 +23,7 @@ _PCI = re.compile(r"[0-9a-f]{4,}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-7]")
 def usb_devices(sysfs: Path = SYSFS) -> list[Row]:
     """Returns every USB device by bus and port, including hubs.
 
-    A guest uses ``usbpath`` as ``host=BUS-PORT``.
+    ``busnum`` and ``usbpath`` are the two parts of a guest's ``host=BUS-PORT``.
     """
     rows = []
     for folder in _folders(sysfs / "bus/usb/devices"):

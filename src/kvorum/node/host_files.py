@@ -1,7 +1,8 @@
 """The small system files that the API shows and changes.
 
-These are resolv.conf, hosts, the time zone and /etc/network/interfaces. A file is replaced as a whole. Files
-that another program manages (links into /run) are not changed; the error names that program's file.
+These are resolv.conf, hosts, the time zone and /etc/network/interfaces. A file is replaced as a whole. A
+symbolic link, such as one into /run, is not replaced, because another program manages that file; the error
+names the link's target.
 """
 
 from __future__ import annotations
@@ -77,7 +78,7 @@ class HostFiles:
         return text, digest(text)
 
     def set_hosts(self, text: str) -> None:
-        """Replace /etc/hosts. Lines that are unchanged since ``hosts`` returned them keep their bytes."""
+        """Replace /etc/hosts. Unchanged lines keep their original bytes, even if not valid UTF-8."""
         old = self.read("hosts") if (self.etc / "hosts").is_file() else ""
         known = {readable(line): line for line in lines(old)}
         new = [known.get(line, line) for line in lines(text)]
@@ -123,7 +124,7 @@ class HostFiles:
     # All files
 
     def read(self, name: str) -> str:
-        """Returns a file's text, or "" if it does not exist. ``write`` turns it into the same bytes.
+        """Returns a file's text, or "" if it does not exist. ``write`` encodes it to the same bytes.
 
         Raises ``KvorumError`` if the file can't be read or is larger than ``MAX_BYTES``.
         """

@@ -12,7 +12,7 @@ PACKAGES = ("kvorum", "corosync", "corosync-qdevice", "qemu-system-x86", "system
 
 
 def rows(status: Path = DPKG) -> list[dict[str, object]]:
-    """Returns the installed ones of ``PACKAGES``, in their order. Raises ``OSError``. Blocks."""
+    """Returns a row for each of ``PACKAGES`` that is installed, in that order. Blocks. Raises ``OSError``."""
     found: dict[str, dict[str, object]] = {}
     for block in status.read_text(encoding="utf-8", errors="replace").split("\n\n"):
         fields = dict(line.partition(": ")[::2] for line in block.split("\n") if ": " in line)

@@ -20,9 +20,9 @@ _START = re.compile(rf"(?P<word>{'|'.join(_KEYWORDS)}|allow-\S+)(?:\s+(?P<rest>.
 _OPTION = re.compile(r"(?P<key>[A-Za-z][\w.-]*)(?:\s+(?P<value>.*))?", re.DOTALL)
 _INDENT = "\t"
 _OLD_NAMES = {"slaves": "bond-slaves"}
-"""The current names of options that had others before ifupdown2 and ifenslave 2."""
+"""Maps option names from before ifupdown2 and ifenslave 2 to their current names."""
 _OFTEN = frozenset({"address", "netmask"})
-"""Options that a stanza may have for each of its addresses. An edit changes the first one."""
+"""Options that a stanza may repeat, once for each address. An edit changes only the first occurrence."""
 
 
 class InterfacesError(ValueError):
@@ -31,7 +31,7 @@ class InterfacesError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Block:
-    """A stanza, or with an empty ``word`` the lines before the first one.
+    """A stanza. If ``word`` is empty, the block holds the lines before the file's first stanza instead.
 
     All lines include their newlines.
     """
@@ -40,9 +40,9 @@ class Block:
     words: tuple[str, ...]
     """The words after ``word`` in the same line."""
     lines: tuple[str, ...]
-    """The lines from the first one to the last option, and the comment directly after it."""
+    """The lines from the stanza's header to its last option, and any comment directly after that option."""
     above: tuple[str, ...] = ()
-    """The comment directly above it."""
+    """The comment directly above the stanza."""
     below: tuple[str, ...] = ()
     """The blank lines and separate comments before the next stanza."""
 
@@ -53,7 +53,7 @@ class Block:
 
     @property
     def family(self) -> str:
-        """``inet`` or ``inet6`` for an ``iface`` stanza. ifupdown2 allows to omit it."""
+        """The family of an ``iface`` stanza: ``inet`` (also if omitted, as ifupdown2 allows) or ``inet6``."""
         return self.words[1] if len(self.words) > 1 else "inet"
 
     @property
@@ -168,9 +168,9 @@ class Interfaces:
     ) -> Interfaces:
         """Create or change an interface's stanza for one family.
 
-        An option is changed in its place, with any spelling (``bridge-ports`` or ``bridge_ports``) and in any
-        stanza of the family. New options are added to the first stanza. ``comments`` replaces the comments if
-        it is given.
+        An existing option is changed in place, whichever spelling it has (``bridge-ports`` or
+        ``bridge_ports``) and whichever stanza of the family it is in. New options are added to the first
+        stanza. ``comments`` replaces the comments if it is given.
         """
         stanzas = [block for block in self.stanzas(name) if block.family == family]
         if not stanzas:
@@ -236,7 +236,7 @@ class Interfaces:
                 kept.append(Block("", (), (), (), tuple(free)))
         if kept and id(self.blocks[-1]) in ids:
             below = list(kept[-1].below)
-            while below and not stripped(below[-1]):  # they separated the block from what was removed
+            while below and not stripped(below[-1]):  # blank lines that preceded the removed block
                 del below[-1]
             kept[-1] = replace(kept[-1], below=tuple(below))
         return Interfaces(tuple(kept))
@@ -261,7 +261,7 @@ class Interfaces:
 
 
 def key_of(option: str) -> str:
-    """Returns the normalized name of an option: lower case, dashes, and the current one of two names."""
+    """Returns an option's normalized name: in lower case, with dashes, and with old names replaced."""
     plain = option.replace("_", "-").lower()
     return _OLD_NAMES.get(plain, plain)
 
@@ -269,7 +269,8 @@ def key_of(option: str) -> str:
 def _block(word: str, words: tuple[str, ...], above: list[str], found: list[str]) -> Block:
     """Returns a block with these lines.
 
-    Those after its last option and the comment there become ``below``.
+    The block ends with its last option, or with a comment directly after that option. The remaining lines
+    become ``below``.
     """
     last = max((n for n, line in enumerate(found, 1) if stripped(line) and not _is_comment(line)), default=0)
     if word:
@@ -318,7 +319,7 @@ def _changed(
     gone: Iterable[str],
     comments: str | None,
 ) -> Block:
-    """Returns a stanza with other options. ``wanted`` maps normalized names to a spelling and a value."""
+    """Returns a stanza with changed options. ``wanted`` maps normalized names to a spelling and a value."""
     end = ending(block.lines[0])
     left, drop, done = dict(wanted), set(gone) - wanted.keys(), set[str]()
     words, head = (block.words[0], block.family, method), block.lines[0]

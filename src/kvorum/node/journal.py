@@ -23,7 +23,7 @@ MOST_LINES = 5000
 """The maximum number of lines for one call. Clients ask again for more."""
 DEADLINE_S = 5.0
 COUNT_S = 1.0
-"""The maximum time for counting lines that are not returned. ``total`` is then the number so far."""
+"""The maximum time for counting the lines after a page. If it runs out, ``total`` is the count so far."""
 
 
 async def page(
@@ -44,9 +44,9 @@ async def span(
     after: str | None = None,
     before: str | None = None,
 ) -> list[str]:
-    """Returns the lines between two times or cursors, or the last ones.
+    """Returns the lines between two times or cursors, or the ``last`` lines.
 
-    The first and last lines are cursors.
+    The list begins with the cursor of the first entry and ends with the cursor of the last one.
     """
     return await asyncio.to_thread(_span, since, until, last, after, before)
 

@@ -38,7 +38,7 @@ class Address:
 
     interface: ipaddress.IPv4Interface | ipaddress.IPv6Interface
     lasting: bool = True
-    """Whether it never expires, so it was configured and not assigned by DHCP or a router."""
+    """Whether the address is permanent: configured statically, not assigned by DHCP or a router."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,7 +147,7 @@ def _addresses(link: Link) -> Row:
 
 
 def _mask(interface: ipaddress.IPv4Interface | ipaddress.IPv6Interface) -> object:
-    """Returns the length of the prefix: a text for IPv4 and a number for IPv6, as clients expect."""
+    """Returns the length of the prefix: a string for IPv4 and a number for IPv6, as clients expect."""
     length = interface.network.prefixlen
     return str(length) if interface.version == 4 else length
 

@@ -4,8 +4,8 @@ The old file is saved beside the new one before anything is changed. Removing th
 configuration final. Any interruption before that (a failure, a stopped task, the end of the daemon, a power
 failure) restores the old file, and the change remains pending.
 
-The next daemon restores it once, at its start. ``core.recovery`` would do so every minute, and overwrite what
-an administrator repairs by hand.
+After a crash, the daemon restores the old file once, when it starts again. It does not use ``core.recovery``,
+which would retry every minute and overwrite an administrator's manual repairs.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ DEADLINE_S = 120.0
 LOOK_EACH_S = 1.0
 CURRENT, PENDING = "network/interfaces", "network/interfaces.new"
 BEFORE = "network/interfaces.before"
-"""The old file, until the new one has been tested."""
+"""The backup of the old file, which exists until the new one has passed its test."""
 IFRELOAD = "ifreload"
 LOCKS = Path("/run/network")
 """The folder of ifupdown2's lock. networking.service creates it, but may not have run yet."""
@@ -42,7 +42,7 @@ _log = logging.getLogger(__name__)
 
 
 class NetworkChange:
-    """Makes all changes of this node's network. ``look`` returns who is reachable."""
+    """Makes all changes of this node's network. ``look`` probes which machines are reachable."""
 
     def __init__(self, files: HostFiles, look: Callable[[], Awaitable[Reachability]]) -> None:
         self._files = files
@@ -51,7 +51,7 @@ class NetworkChange:
         self._heard: asyncio.Event | None = None
 
     def hear(self) -> bool:
-        """Note that the caller was heard over the network. Returns whether a change was waiting for this."""
+        """Record that a request arrived over the network. Returns whether a change was waiting for one."""
         if self._heard is None:
             return False
         self._heard.set()
@@ -62,9 +62,10 @@ class NetworkChange:
     ) -> None:
         """Make ``wanted`` the current file and reload it. Keep it if the node is then reachable.
 
-        ``remote`` means that the caller uses the network and must be heard from again (``hear``). If
-        ``wanted`` is ``None``, the current file is reloaded. Without ifupdown2, the file applies from the
-        next boot, and the task gets a warning. Raises ``KvorumError`` after restoring the old file.
+        ``remote`` means that the call came over the network, so another request must arrive that way to
+        confirm the change (``hear``). If ``wanted`` is ``None``, the current file is reloaded. Without
+        ifupdown2, the file applies from the next boot, and the task gets a warning. Raises ``KvorumError``
+        after restoring the old file.
         """
         if self._busy.locked():
             raise Conflict("another change of the network is being applied; wait until that task has ended")
@@ -133,7 +134,11 @@ class NetworkChange:
     async def _take_back(
         self, old: str, command: str | None, log: TaskLog, failure: KvorumError | None
     ) -> None:
-        """Restore the old file. Raises ``KvorumError`` after a failure, but not after an interruption."""
+        """Restore the old file, and log the reason.
+
+        Raises ``KvorumError`` if ``failure`` is given or the restore fails. ``failure`` is ``None`` if the
+        change was interrupted.
+        """
         why = "the change was interrupted" if failure is None else str(failure)
         log.line(f"{why}; restoring the old configuration")
         try:
@@ -169,7 +174,7 @@ class NetworkChange:
 
 
 async def _pause(heard: asyncio.Event) -> None:
-    """Wait until the next check, or until the caller is heard from for the first time."""
+    """Wait until the next check, or until the caller's first request arrives."""
     if heard.is_set():
         await asyncio.sleep(LOOK_EACH_S)
         return
@@ -188,8 +193,8 @@ async def _run(command: str, log: TaskLog, names: Collection[str] = ()) -> None:
     """Make ifupdown2 apply the file. If another instance is running, as at boot, wait for it.
 
     Raises ``KvorumError`` if one of ``names`` could not be set up. The exit status alone is not enough:
-    ifupdown2 also fails for general problems (Debian 13 has no /etc/iproute2/rt_tables.d) when all interfaces
-    are fine. That is only a warning.
+    ifupdown2 also reports failure for unrelated problems, even if all interfaces are fine (Debian 13 has no
+    /etc/iproute2/rt_tables.d). Such a failure is only logged as a warning.
     """
     await asyncio.to_thread(_make_room_for_lock)
     for _ in range(LOCKED_TRIES):

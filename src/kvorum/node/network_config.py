@@ -32,7 +32,7 @@ _OPTIONS = {
     "ovs_options": "ovs_options",
     "ovs_tag": "ovs_tag",
 }
-"""The API's parameters with their options in the ``inet`` stanza."""
+"""Maps each API parameter to its option in the ``inet`` stanza."""
 _SHOWN = {key_of(option): name for name, option in _OPTIONS.items()} | {"bond-slaves": "slaves"}
 _OF_NEW = {
     "bridge": {"bridge-ports": "none", "bridge-stp": "off", "bridge-fd": "0"},
@@ -250,7 +250,7 @@ def _type(name: str, row: Row) -> str:
 
 
 def merged(configured: Mapping[str, Row], present: Iterable[Row]) -> list[Row]:
-    """Returns a row for each interface, from the file if it is there, with the kernel's current state."""
+    """Returns a row for each configured or existing interface: its configuration and its kernel state."""
     kernel = {str(row["iface"]): row for row in present}
     rows = []
     for number, name in enumerate(sorted({*configured, *kernel}), 1):

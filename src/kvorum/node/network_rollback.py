@@ -1,8 +1,8 @@
-"""Decides whether a node is still reachable after a change of its network, or must restore the old one. Pure.
+"""Decides whether to keep a new network configuration or roll it back, by what is still reachable. Pure.
 
 Everything that answered before must answer again: the other nodes, quorum, and a default gateway. If the
-change was requested over the network, the caller must also be heard from again. What did not answer before is
-not required.
+change was requested over the network, another request must also arrive that way. What did not answer before
+is not required.
 """
 
 from __future__ import annotations
@@ -11,10 +11,12 @@ import enum
 from dataclasses import dataclass, replace
 
 CONFIRM_S = 60
-"""The default time in seconds for the new configuration to prove itself."""
+"""The default time in seconds within which the node must be reachable again."""
 SETTLE_S = 5.0
-"""Seconds for which everything must answer without a break if there are other nodes. Corosync detects a dead
-node after three seconds, so this is enough to notice a broken link."""
+"""Seconds for which everything must answer without interruption, if other nodes answered before.
+
+Corosync detects a dead node after three seconds, so this is enough to notice a broken link.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,15 +50,15 @@ class Trial:
     """Whether the change was requested over the network."""
     confirm_s: float = CONFIRM_S
     heard: bool = False
-    """Whether the caller has been heard from since."""
+    """Whether a request from the caller has arrived since the change was applied."""
     answered_since_s: float | None = None
-    """The time since which everything answers, or ``None`` while something does not."""
+    """When everything began to answer, in seconds after the change. ``None`` while an answer is missing."""
     verdict: Verdict = Verdict.WAIT
     why: str = ""
     """The reason for the verdict, or what the test is waiting for."""
 
     def hear(self) -> Trial:
-        """Note that the caller has been heard from."""
+        """Record that a request from the caller has arrived."""
         return replace(self, heard=True)
 
     def look(self, now: Reachability, after_s: float) -> Trial:

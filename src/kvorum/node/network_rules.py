@@ -1,7 +1,8 @@
 """Checks a node's network configuration before it is written, and refuses what can't work. Pure.
 
 These are the rules of the kernel (netdevice(7), VLAN ids of IEEE 802.1Q) and of ifupdown2's interfaces(5):
-names, the parts of bridges, bonds and VLANs, and interfaces that are already in use.
+they cover names, the ports of bridges and bonds, the parent devices of VLANs, and interfaces that are already
+in use.
 """
 
 from __future__ import annotations
@@ -23,14 +24,14 @@ _WITH_PRIMARY = frozenset({"active-backup", "balance-tlb", "balance-alb"})
 
 @dataclass(frozen=True, slots=True)
 class Vlan:
-    """A VLAN device: its tag, and the device that carries it."""
+    """A VLAN device: its tag and its parent device."""
 
     tag: int
     raw: str
 
 
 def vlan_of(name: str, options: Mapping[str, str]) -> Vlan | None:
-    """Returns the VLAN of an interface by its options or name (``eno1.5``), or ``None`` if it is none."""
+    """Returns an interface's VLAN, from its options or name (``eno1.5``), or ``None`` if it is no VLAN."""
     match = _VLAN_NAME.fullmatch(name)
     raw = options.get("vlan-raw-device") or (match["raw"] if match else None)
     tag = options.get("vlan-id") or (match and (match["tag"] or match["alone"]))
@@ -168,7 +169,10 @@ def _check_parts(
 
 
 def _check_addresses(file: Interfaces, name: str) -> None:
-    """Refuse the network's own address, its broadcast address, and the gateway's address for an interface."""
+    """Refuse a network or broadcast address as an interface's address, and an unusable gateway.
+
+    The gateway must differ from the interface's address, and be link-local or in the same network.
+    """
     for block in file.stanzas(name):
         options = {key_of(key): value for key, value in block.options}
         suffix = "6" if block.family == "inet6" else ""
@@ -199,7 +203,7 @@ def _check_addresses(file: Interfaces, name: str) -> None:
 
 
 def _user(file: Interfaces, name: str, but: str) -> str:
-    """Returns an interface that contains this one or is carried by it, or "" if there is none."""
+    """Returns a bridge, bond, VLAN or alias that depends on interface ``name``, or "" if there is none."""
     for other in file.names():
         if other == but:
             continue

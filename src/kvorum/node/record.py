@@ -30,7 +30,7 @@ class NodeRecord(msgspec.Struct, frozen=True):
     wait: float = 0.0
     """The fraction of time for which cores were idle and waiting for disks."""
     features: tuple[str, ...] | None = None
-    """The features of that node beyond 0.1.0 (``core.features``). ``None`` for version 0.1.0."""
+    """The features that the node supports beyond those of 0.1.0 (``core.features``); ``None`` for 0.1.0."""
 
 
 def encode(record: NodeRecord) -> bytes:

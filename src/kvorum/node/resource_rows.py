@@ -71,7 +71,7 @@ class ResourceRows:
         return {name: row for name, (row, _) in self._node_rows().items()}
 
     def bare_nodes(self) -> Mapping[str, bytes]:
-        """Returns every node's row without its figures, for all users who are logged in."""
+        """Returns every node's row without its usage values, for all users who are logged in."""
         return {name: bare for name, (_, bare) in self._node_rows().items()}
 
     def _node_rows(self) -> Mapping[str, tuple[bytes, bytes]]:
@@ -118,9 +118,9 @@ class ResourceRows:
         return dict(sorted({**rows, **without}.items())) if without else rows
 
     def _spoken_of(self, node: str) -> Memo[tuple[bytes, _Notes], dict[int, tuple[str, bytes]]]:
-        """Returns the name and row of each guest that ``node`` has published, by VM id.
+        """Returns the cache of the guests that ``node`` has published: the name and row of each, by VM id.
 
-        Empty for invalid data.
+        The cached result is empty if the published data is invalid.
         """
 
         def make(inputs: tuple[bytes, _Notes]) -> dict[int, tuple[str, bytes]]:
@@ -174,7 +174,7 @@ def _make_storages(inputs: tuple[Membership, Published, File | None]) -> dict[tu
 
 
 def configured(file: File | None) -> tuple[StorageEntry, ...]:
-    """Returns the storages in storage.cfg, or nothing if it is invalid. Its own methods report the errors."""
+    """Returns the storages in storage.cfg, or none if it is invalid. The storage API reports the errors."""
     try:
         return StorageConfig.parse(file.text).entries if file is not None else ()
     except StorageError:

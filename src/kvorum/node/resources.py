@@ -28,7 +28,8 @@ NEXT_ID_END = 1_000_000
 class GuestRow(msgspec.Struct, frozen=True, kw_only=True, gc=False, rename={"trouble": "kvorum-trouble"}):
     """A guest's row.
 
-    If its node has published nothing, it only has the first five fields and possibly the name.
+    If its node has published nothing, the row has only the first five fields, and ``name``, ``pool`` and
+    ``hastate`` where they are known.
     """
 
     id: str
@@ -57,7 +58,7 @@ class GuestRow(msgspec.Struct, frozen=True, kw_only=True, gc=False, rename={"tro
 
 
 class Note(NamedTuple):
-    """The data about a guest from other files than its configuration."""
+    """A guest's pool and HA state, which are stored outside its configuration."""
 
     pool: str | UnsetType = UNSET
     hastate: str | UnsetType = UNSET

@@ -86,7 +86,7 @@ async def _publish(sampler: Sampler, store: Store) -> None:
 
 
 async def _keep_notes(store: Store) -> None:
-    """Check at each interval whether a node has another version, since the store has no event for that."""
+    """Record the nodes' versions. This polls, because the store has no event for a change of version."""
     while True:
         try:
             await keep_notes(store)

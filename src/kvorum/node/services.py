@@ -30,9 +30,9 @@ UNITS = {
     "systemd-journald": "systemd-journald.service",
     "systemd-timesyncd": "systemd-timesyncd.service",
 }
-"""The service names for users, with Debian's units. Services that are not installed are not listed."""
+"""Maps the API's service names to Debian's units. The API lists only those that are installed."""
 ESSENTIAL = frozenset({"pve-cluster", "pvedaemon", "pveproxy"})
-"""Services without which the API could not start anything again."""
+"""The services that the API can't stop, because it needs them to start any service again."""
 STATE_DEADLINE_S = 5.0
 
 

@@ -7,7 +7,7 @@ from typing import NotRequired, TypedDict
 from kvorum import __version__
 
 API_VERSION = "9.2.11"
-"""The version of the known API that this one follows. Clients choose their behaviour by it."""
+"""The version of the established API that Kvorum is compatible with. Clients adapt to this number."""
 
 
 class Version(TypedDict):

@@ -1,7 +1,7 @@
 """The files of the round-robin databases. Use them only in the recorder's thread, since they block.
 
-The files in /run are written to. Their copies below /var/lib survive a reboot. A database with outdated
-columns is replaced by a new one with the old values.
+Samples are written to the files in /run. Their copies below /var/lib survive a reboot. A database with
+outdated columns is recreated with the current columns, and keeps its values.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.node.history.schema import STEP_S, TIMEFRAMES, Schema
 
 _MOST_PICTURES = 100
-"""The maximum number of pictures, which are in memory. Older ones are removed."""
+"""The maximum number of graphs to keep, because /run is in memory. The oldest are removed first."""
 _COLOURS = ("#0066cc", "#3e8635", "#f0ab00", "#c9190b", "#6753ac", "#009596")
 _MOST_SILENT_S = 30 * 86400
 """Seconds after which the copy of an unused database is removed."""
@@ -41,7 +41,7 @@ class Databases:
         return self._run / schema.name / name
 
     def load(self) -> None:
-        """Restore the copies of missing databases after a reboot. Those that can't be read are skipped."""
+        """Restore missing databases from their copies on disk, after a reboot. Skips unreadable copies."""
         for saved in self._files(self._kept):
             file = self._run / saved.relative_to(self._kept)
             if not file.exists():
@@ -75,7 +75,7 @@ class Databases:
         except rrdtool.OperationalError as error:
             if not file.exists():
                 self._known.discard(file)
-            elif "illegal attempt to update" not in str(error):  # the clock was set back: wait for it
+            elif "illegal attempt to update" not in str(error):  # that error means the clock was set back
                 raise KvorumError(f"can't write the history in '{file}': {error}") from error
 
     def rows(
@@ -93,7 +93,7 @@ class Databases:
         end = int(time.time()) // frame.resolution_s * frame.resolution_s
         try:
             last = int(rrdtool.last(str(file))) // frame.resolution_s * frame.resolution_s
-            # If an archive does not reach back far enough, use a coarser one.
+            # Don't start before the archive begins, or rrdtool would use a coarser archive.
             start = max(end, last) - frame.resolution_s * frame.rows
             (first, _, step), names, values = rrdtool.fetch(
                 str(file), function, "-s", str(start), "-e", str(end), "-r", str(frame.resolution_s)
@@ -226,7 +226,7 @@ def _copy(source: Path, target: Path) -> None:
     target.parent.mkdir(parents=True, exist_ok=True)
     beside = target.with_name(f".{target.name}.new")
     try:
-        shutil.copy2(source, beside)  # preserves the time, which is that of the last sample
+        shutil.copy2(source, beside)  # preserves the mtime, which is the time of the last sample
         os.replace(beside, target)  # noqa: PTH105  # one system call
     except OSError:
         beside.unlink(missing_ok=True)

@@ -27,8 +27,10 @@ log = logging.getLogger(__name__)
 
 INTERVAL_S = 10.0
 SHARE = 0.01
-"""The maximum share of one core. If a sample costs more, there are fewer of them, but at
-least one per step."""
+"""The maximum share of one core that sampling may use.
+
+If samples cost more, they are taken less often, but at least once per ``STEP_S``.
+"""
 SAVE_S = 1800.0
 READ_DEADLINE_S = 5.0
 KEY = "rrd"

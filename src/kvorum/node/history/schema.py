@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 STEP_S = 60
 HEARTBEAT_S = 120
-"""Seconds without a value after which it is unknown."""
+"""The RRD heartbeat: a value becomes unknown after this many seconds without a sample."""
 
 
 @dataclass(frozen=True, slots=True)

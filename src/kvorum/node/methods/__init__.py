@@ -1,1 +1,1 @@
-"""The API methods about nodes, and about everything in the cluster together."""
+"""The API methods about nodes, and about the resources of the whole cluster."""

@@ -50,7 +50,7 @@ class DiskHealth(NodePath):
 
 @method("GET", "/nodes/{node}/disks/smart", permission=CLUSTER_AUDIT, where=Where.NODE, protected=True)
 async def disk_health(ctx: Context, p: DiskHealth) -> Row:
-    """Get SMART Health of a disk. It is always unknown: smartd(8) watches disks and sends mails."""
+    """Get SMART Health of a disk. It is always unknown; monitoring disks is left to smartd(8)."""
     return {
         "health": "UNKNOWN",
         "type": "text",

@@ -67,7 +67,7 @@ class StoragePicture(StorageQuestion):
 
 
 class Picture(TypedDict):
-    """The path of the picture on its node. The format ``png`` returns the picture itself."""
+    """The path of the graph's file on its node. With the format ``png``, the API sends the image instead."""
 
     filename: str
 

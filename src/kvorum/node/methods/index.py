@@ -79,7 +79,7 @@ async def cluster_nextid(ctx: Context, p: NextId) -> str:
 
 
 def own_snapshot(store: Store) -> Snapshot:
-    """Returns the current state with this node's own records only. Others are not decoded."""
+    """Returns a snapshot with only this node's records. The records of other nodes are not decoded."""
     own = record.decode(store.published(record.KEY).get(store.node, b""))
     return Snapshot(
         store.membership,

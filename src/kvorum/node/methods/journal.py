@@ -51,7 +51,7 @@ async def syslog(ctx: Context, p: SyslogPart) -> Page[Row]:
 
 @method("GET", "/nodes/{node}/journal", permission=_SYSLOG, where=Where.NODE, protected=True)
 async def read_journal(ctx: Context, p: JournalPart) -> list[str]:
-    """Read Journal: the first line is the first entry's cursor, the last line the last one's."""
+    """Read the journal. The first and last lines are the cursors of the first and last entries."""
     return await journal.span(
         since=p.since,
         until=p.until,

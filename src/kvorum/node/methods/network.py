@@ -49,7 +49,7 @@ def _printable(text: str) -> str:
 
 
 def _interface(text: str) -> str:
-    """Returns a valid name of an interface, possibly with the number of an alias or the tag of a VLAN."""
+    """Validate an interface name, which may include an alias number (``eth0:1``) or VLAN tag (``eth0.5``)."""
     allowed = "abcdefghijklmnopqrstuvwxyz0123456789_.:-"
     if not text[:1].isalpha() or any(c not in allowed for c in text.lower()):
         raise ValueError(
@@ -123,7 +123,7 @@ class Interface(InterfacePath):
     vlan_raw_device: Iface | None = Field(None, alias="vlan-raw-device", description="The VLAN's device.")
 
     def given(self) -> dict[str, object]:
-        """Returns the settings that were sent, with the API's names. An empty text means no value."""
+        """Returns the settings that were sent, with the API's names. Empty strings are left out."""
         values = self.model_dump(by_alias=True, exclude_none=True, exclude={"node", "iface", "delete"})
         for name in ("bridge_ports", "slaves", "ovs_bonds", "ovs_ports"):
             for port in values.get(name, ()):
@@ -158,7 +158,7 @@ class Apply(NodePath):
 
 @method("GET", "/nodes/{node}/network", permission=LoggedIn(), where=Where.NODE, protected=True)
 async def index(ctx: Context, p: NetworkFilter) -> Page[Row]:
-    """List available networks. What waits to be applied is shown as it will be, the difference beside it."""
+    """List available networks, as they will be after pending changes. 'changes' has the diff of those."""
     files = ctx.service(HostFiles)
     rows = [row for row in await _rows(files) if network.wanted(row, p.type)]
     current, pending = await asyncio.to_thread(_texts, files)
@@ -227,11 +227,11 @@ async def revert(ctx: Context, p: NodePath) -> None:
 
 @method("PUT", "/nodes/{node}/network", permission=MODIFY, where=Where.NODE, protected=True, task=True)
 async def reload(ctx: Context, p: Apply) -> Work:
-    """Reload network configuration: the pending file takes the current one's place, then ifreload runs.
+    """Reload network configuration: replace the current file with the pending one, and run ifreload.
 
-    Unless the node is then reachable in time, the old file is restored. Reachable means that everything that
+    If the node is not reachable again in time, the old file is restored. Reachable means that everything that
     answered before answers again: other nodes, a default gateway, and the caller if the call came over the
-    network. The caller is heard from when the task's state or log is requested, or through `confirm`.
+    network. The caller answers by requesting the task's state or log, or by calling `confirm`.
     """
     files, change = ctx.service(HostFiles), ctx.service(NetworkChange)
     remote = _remote(ctx.identity)

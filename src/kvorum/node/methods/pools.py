@@ -47,7 +47,7 @@ async def list_pools(ctx: Context, p: PoolFilter) -> list[Row]:
 
 @method("GET", "/pools/{poolid}", permission=Privilege("/pool/{poolid}", "Pool.Audit"))
 async def read_pool(ctx: Context, p: PoolPath) -> Row:
-    """Get pool configuration (the older form, without pools in pools)."""
+    """Get pool configuration. This older form does not support nested pools."""
     pool = _the(read_users(ctx.store).pools.get(p.poolid), p.poolid)
     return {**_comment(pool), "members": _members(ctx, pool, p.type)}
 

@@ -103,7 +103,7 @@ async def restart(ctx: Context, p: ServicePath) -> Work:
     task=True,
 )
 async def reload(ctx: Context, p: ServicePath) -> Work:
-    """Reload service. What can't reload is restarted."""
+    """Reload service. If the reload fails or is not supported, the service is restarted."""
     return await _work(ctx, p, "reload")
 
 

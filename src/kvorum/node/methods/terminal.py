@@ -1,4 +1,4 @@
-"""The API methods for a node's shell. One requests it, and another one opens its websocket."""
+"""The API methods for a node's shell: ``termproxy`` requests it, and ``vncwebsocket`` connects to it."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class SocketParameters(SocketQuestion):
 
 @method("POST", "/nodes/{node}/termproxy", permission=_CONSOLE, where=Where.NODE, protected=True)
 async def terminal(ctx: Context, p: ShellParameters) -> ConsoleOffer:
-    """Creates a VNC Shell proxy."""
+    """Request a shell on the node. Connect to it with ``vncwebsocket``."""
     if p.cmd != "login":
         raise ParameterError({"cmd": f"'{p.cmd}' is not supported; use 'login'"})
     if p.cmd_opts:
@@ -71,7 +71,7 @@ def _not_had(kind: str, node: str) -> NotImplementedHere:
     "GET", "/nodes/{node}/vncwebsocket", permission=_CONSOLE, where=Where.NODE, protected=True, websocket=True
 )
 async def websocket(ctx: Context, p: SocketParameters) -> Conversation:
-    """Opens a websocket for VNC traffic."""
+    """Open the websocket of a shell that was requested with ``termproxy``."""
     return taken(ctx, p, _path(p.node))
 
 

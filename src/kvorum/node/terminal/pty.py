@@ -44,7 +44,7 @@ class Pty:
         return cls(master, process)
 
     async def read(self) -> bytes:
-        """Returns output of the program, or an empty value after its end."""
+        """Returns the program's next output, or ``b""`` after the program has ended."""
         while True:
             try:
                 data = os.read(self._master, CHUNK_BYTES)
@@ -94,9 +94,9 @@ class Pty:
             unwatch()
 
     async def _lives_on(self) -> bool:
-        """Wait a moment.
+        """Sleep briefly, and return whether the program may still reopen its terminal.
 
-        Returns whether the program still runs with its terminal open, or closed only briefly.
+        That is the case if it still runs, and the terminal was closed less than ``REOPEN_WITHIN_S`` ago.
         """
         now = asyncio.get_running_loop().time()
         if self._closed_at is None:

@@ -14,7 +14,7 @@ from kvorum.tasks.consoles import said
 
 
 def command(user: str) -> list[str]:
-    """Returns the command for a terminal. login(1) logs in root directly (``-f``), and asks all others.
+    """Returns the command for a terminal. Root is logged in directly (``login -f``); others get a prompt.
 
     If the daemon does not run as root, it can only start a shell for its own user.
     """
@@ -24,9 +24,9 @@ def command(user: str) -> list[str]:
 
 
 async def shell(socket: WebSocket, user: str) -> str:
-    """Run a shell for a user's terminal until one of them ends.
+    """Run a shell for a user until the shell exits or the websocket closes.
 
-    Raises ``KvorumError`` if it does not start.
+    Raises ``KvorumError`` if the shell does not start.
     """
     home = {"HOME": os.environ["HOME"]} if "HOME" in os.environ else {}
     environment = {"TERM": "xterm-256color", "LANG": "C.UTF-8", "PATH": os.defpath, **home}
