@@ -1,4 +1,4 @@
-"""The lab: a real cluster of Debian machines on one host, and the faults that happen to clusters."""
+"""The lab: a real cluster of Debian machines on one host, with simulated faults."""
 
 from kvorum.lab.client import Lab, LabError
 

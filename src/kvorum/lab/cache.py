@@ -26,7 +26,10 @@ def place() -> Path:
 
 
 def hold(folder: Path) -> bool:
-    """Hold ``folder`` until this process ends, and update its time. Returns False if it does not exist."""
+    """Lock ``folder`` against removal until this process ends, and update its mtime.
+
+    Returns False if the folder does not exist.
+    """
     if folder in _held and _is(folder, _held[folder]):
         os.utime(folder)
         return True

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 _SOON_S = 1.0
-"""The kernel stops all processes that it can stop within this time."""
+"""Seconds within which the kernel freezes all processes that can be frozen."""
 
 
 def hierarchy(mountinfo: str) -> Path | None:
@@ -38,7 +38,7 @@ class Cgroup:
         self.path.mkdir(exist_ok=True)
 
     def hand_down_controllers(self) -> None:
-        """Enable the group's own controllers for the groups below it. A version 1 host offers none."""
+        """Enable the group's own controllers for the groups below it. A cgroup v1 host has none."""
         offered = (self.path / "cgroup.controllers").read_text().split()
         for name in offered:
             try:
@@ -53,7 +53,7 @@ class Cgroup:
     def kill(self) -> None:
         """Send SIGKILL to every process in the group and below, also to frozen ones.
 
-        It may be removed already.
+        Does nothing if the group no longer exists.
         """
         try:
             (self.path / "cgroup.kill").write_text("1")
@@ -89,7 +89,7 @@ class Cgroup:
         return not self.path.exists() or self._wait("populated", 0, deadline_s)
 
     def remove(self) -> None:
-        """Remove the group and all groups below. They must be empty, and may be removed already."""
+        """Remove the group and all groups below. They must be empty. Missing ones are skipped."""
         for folder, _, _ in os.walk(self.path, topdown=False):
             try:
                 Path(folder).rmdir()

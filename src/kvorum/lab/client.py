@@ -34,8 +34,7 @@ class LabError(KvorumError):
 class Lab:
     """A lab, identified by its directories. Its methods raise ``LabError`` when they fail.
 
-    Without a ``directory``, it is the lab of ``KVORUM_LAB_DIR``. If that is not set either, it is the host's
-    default lab.
+    ``directory`` defaults to ``KVORUM_LAB_DIR``. If that is not set either, the host's default lab is used.
     """
 
     def __init__(self, directory: Path | None = None) -> None:
@@ -48,7 +47,8 @@ class Lab:
     def up(self, lab: plan.Plan, roots: Mapping[str, Path], page_port: int | None = 8006) -> None:
         """Build and boot ``lab`` from ``roots`` ("node" and "plain"). Returns when all machines are up.
 
-        Port 8006 of the first node is reachable at 127.0.0.1:``page_port`` of the host, unless that is None.
+        Unless ``page_port`` is None, that port on the host's 127.0.0.1 is forwarded to port 8006 of the first
+        node.
         """
         if lacking := needs.missing(needs.look()):
             raise LabError(lacking)
@@ -70,7 +70,7 @@ class Lab:
 
     @contextmanager
     def _alone(self) -> Iterator[None]:
-        """Exclude other calls of ``up`` and ``down`` for this lab. The locked directory always stays."""
+        """Serialize ``up`` and ``down`` for this lab, with a lock on a directory that is never removed."""
         place = self.places.state.parent
         place.mkdir(parents=True, exist_ok=True)
         descriptor = os.open(place, os.O_RDONLY | os.O_DIRECTORY)
@@ -159,7 +159,7 @@ class Lab:
         if self.is_up():
             with suppress(KvorumError):  # what the supervisor can't undo ends when it is killed
                 self._ask("down")
-        self._cgroup().kill()  # also ends an `up` that still runs and holds the lock
+        self._cgroup().kill()  # this also aborts a running `up`, which holds the lock
         with self._alone():
             self._clear()
         return was_there
@@ -231,7 +231,10 @@ class Lab:
         stdout: enter.Stream = None,
         stderr: enter.Stream = None,
     ) -> subprocess.Popen[bytes]:
-        """Start ``argv`` as root in a machine. ``switch`` means the host's files in the lab's network."""
+        """Start ``argv`` as root in a machine.
+
+        The machine name ``switch`` runs the command with the host's files, in the lab's network namespace.
+        """
         with self._init_of(machine) as (init, group):
             return _started(machine, init, group, argv, (stdin, stdout, stderr))
 
@@ -273,10 +276,7 @@ class Lab:
 
     @contextmanager
     def _init_of(self, machine: str) -> Iterator[tuple[int, Cgroup | None]]:
-        """Opens a pidfd of the machine's init.
-
-        Also yields the control group to join (None for ``switch``).
-        """
+        """Yields a pidfd of the machine's init, and the control group to join (None for ``switch``)."""
         answer, (init,) = self._ask("enter", machine=machine)
         group = answer["cgroup"]
         try:
@@ -329,7 +329,7 @@ class Lab:
         self._ask("heal")
 
     def clock(self, machine: str, seconds: float) -> None:
-        """Shift the wall clock of Kvorum's daemons on a machine (0 ends it), and restart those that run."""
+        """Shift the wall clock of Kvorum's daemons on a machine (0 resets it), and restart running ones."""
         self._ask("clock", machine=machine, seconds=seconds)
         self.exec(machine, ["systemctl", "daemon-reload"], check=True)
         patterns = [f"{unit[:-1]}[{unit[-1]}]" for unit in plan.CLOCKED_UNITS]

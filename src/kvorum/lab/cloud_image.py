@@ -54,7 +54,7 @@ class CloudImage:
 
     @property
     def size_mib(self) -> int:
-        """The disk's size for its guest, in MiB (qcow2's header, bytes 24 to 31)."""
+        """The disk's virtual size, in MiB (qcow2's header, bytes 24 to 31)."""
         with self.disk.open("rb") as file:
             return int.from_bytes(file.read(32)[24:], "big") >> 20
 

@@ -121,7 +121,7 @@ def down(it: Lab) -> None:
 @click.pass_obj
 @_report_errors
 def status(it: Lab, as_json: bool) -> None:
-    """Show the machines, the present faults, the address of the web page and root's password."""
+    """Show the machines, the active faults, the address of the web page and root's password."""
     told = it.status()
     if as_json:
         click.echo(json.dumps(told, indent=2))
@@ -208,7 +208,7 @@ def cut(it: Lab, machine: str) -> None:
 @click.pass_obj
 @_report_errors
 def power(it: Lab, machine: str) -> None:
-    """Switch MACHINE on again, with its present disks."""
+    """Switch MACHINE on again. It keeps its disks."""
     it.power(machine)
 
 
@@ -254,7 +254,7 @@ def loss(it: Lab, percent: float, link: int | None) -> None:
 @click.pass_obj
 @_report_errors
 def heal(it: Lab) -> None:
-    """End all cuts and losses of the network."""
+    """End all network partitions and packet loss."""
     it.heal()
 
 

@@ -80,12 +80,12 @@ class Stage:
         return done.stdout
 
     def ask(self, node: str, path: str) -> object:
-        """Returns the answer to a GET request of the API, by ``pvesh``."""
+        """Returns the result of ``pvesh get PATH`` on a node."""
         answer: object = json.loads(self.run(node, "pvesh", "get", path, "--output-format", "json"))
         return answer
 
     def form_cluster(self) -> None:
-        """Join the nodes to one cluster, unless they are one already, with the how-to's commands."""
+        """Join the nodes into a cluster with the commands from the how-to. Skips nodes that are in one."""
         first, *others = self.nodes
         if not self._clustered(first):
             self.run(first, "pvecm", "create", CLUSTER_NAME, *self._links(first))
@@ -251,7 +251,7 @@ def start_only(lab: Lab, say: IO[str]) -> None:
 
 
 def command(places: plan.Places) -> str:
-    """Returns how to call ``kvorum lab`` for this lab, as this process was called."""
+    """Returns the ``kvorum lab`` command line for this lab, with the program path and sudo as in this run."""
     program = sys.argv[0] if "/" in sys.argv[0] else "kvorum"
     program = f"sudo {program}" if "SUDO_USER" in os.environ else program
     if places == plan.Places():

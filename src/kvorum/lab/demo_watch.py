@@ -74,7 +74,7 @@ class Watch:
         self._thread.join(STOP_TIMEOUT_S)
 
     def finish(self) -> None:
-        """End a blocking read of the thread."""
+        """Interrupt a blocking read, so that the thread can end."""
 
 
 class SerialWatch(Watch):

@@ -35,26 +35,30 @@ ENVIRONMENT = {
 """The environment of a command in a machine, besides TERM."""
 
 _JOIN = ("sh", "-c", 'echo 0 >"$0" && unset PWD && exec "$@"')
-"""Joins the control group whose ``cgroup.procs`` is the next word, and becomes the program after that."""
+"""A command prefix that joins a control group and then executes a program.
+
+Its arguments are the path of the group's ``cgroup.procs``, followed by the program's command line.
+"""
 _ENTER = (
     "nsenter", "--no-fork", "--wdns=/root", "--mount=ns/mnt", "--cgroup=ns/cgroup", "--uts=ns/uts",
     "--ipc=ns/ipc", "--pid=ns/pid", "--net=ns/net", "--",
 )  # fmt: skip
-"""Enters the namespaces of the process whose directory in /proc is the current one.
+"""A command prefix that enters a process's namespaces. It must run in that process's /proc directory.
 
 A machine has no user namespace, because root in the lab's nodes must be real root.
 """
 _REAPER = ("timeout", "--foreground", "0", "setpriv", "--bounding-set=-sys_time", "--pdeathsig", "TERM", "--")
-"""Waits for the command, and passes signals and its exit status on. The command ends with it.
+"""A command prefix that waits for the command, and passes on signals and the exit status.
 
-The command can't set the clock, which is the host's.
+The command gets SIGTERM when this parent ends. It can't set the clock, which the machine shares with the
+host.
 """
 
 Stream = int | IO[bytes] | None
 
 
 class NotEntered(Exception):
-    """The machine can't be entered, because its init ends or has ended."""
+    """The machine can't be entered, because its init is exiting or has exited."""
 
 
 def start(
@@ -88,8 +92,9 @@ def start(
 def is_there(init: int) -> bool:
     """Returns whether the machine whose init is behind the pidfd ``init`` can still be entered.
 
-    An init that ends first leaves its namespaces. From then on, no process can enter its process namespace,
-    and the kernel kills and reaps those inside. Only long after that does the pidfd report the end.
+    The pidfd itself reports the exit too late. An exiting init first leaves its namespaces, and from then on
+    no process can enter its process namespace. The kernel then kills and reaps the processes inside, and only
+    after that does the pidfd become readable.
     """
     try:
         Path(f"/proc/{_pid_behind(init)}/ns/mnt").readlink()
@@ -100,7 +105,7 @@ def is_there(init: int) -> bool:
 
 @contextlib.contextmanager
 def _directory_of(init: int) -> Iterator[int]:
-    """Opens the init's directory in /proc. Unlike a pid, it never leads to a later process."""
+    """Opens the init's directory in /proc. Unlike a pid, the descriptor is safe from pid reuse."""
     try:
         directory = os.open(f"/proc/{_pid_behind(init)}", os.O_RDONLY | os.O_DIRECTORY)
     except OSError as error:
@@ -123,7 +128,7 @@ def _enter_network(init: int) -> None:
 
 
 def _pid_behind(descriptor: int) -> int:
-    """Returns the number of a pidfd's process in this namespace, or -1 if it ended (proc_pid_fdinfo(5))."""
+    """Returns the pid of a pidfd's process in this namespace, or -1 if it ended (proc_pid_fdinfo(5))."""
     for line in Path(f"/proc/self/fdinfo/{descriptor}").read_text().splitlines():
         key, _, value = line.partition(":")
         if key == "Pid":

@@ -25,7 +25,7 @@ METADATA = """\
 
 
 def ask(path: str, action: str, plug: str) -> str:
-    """Return what the power switch says."""
+    """Send an action to the power switch, and return its answer: ``on``, ``off`` or an error message."""
     with socket.socket(socket.AF_UNIX) as switch:
         switch.connect(path)
         switch.sendall(f"{action} {plug}\n".encode())
@@ -33,7 +33,7 @@ def ask(path: str, action: str, plug: str) -> str:
 
 
 def main() -> int:
-    """Carry the action out; returns the exit status."""
+    """Run the action given on standard input, and return the exit status."""
     given = dict(line.strip().partition("=")[::2] for line in sys.stdin if "=" in line)
     action, plug, path = given.get("action", "reboot"), given.get("plug", ""), given.get("ip", SOCKET)
     if action == "metadata":

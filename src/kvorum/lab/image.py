@@ -25,7 +25,7 @@ from kvorum.lab.guest.tools import TIMEOUT_S, Tools
 KEPT = 4
 """The number of images that stay in the cache."""
 LAYOUT = 1
-"""Must be increased when this module builds another image from the same ingredients."""
+"""A part of the cache key. Increase it when this module builds a different image from the same inputs."""
 GUEST_FILES = Path(__file__).with_name("guest")
 INGREDIENTS = ("init", "shutdown", "syslinux.cfg", "pulse.c")
 PACKAGES = (

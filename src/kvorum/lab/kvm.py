@@ -1,8 +1,8 @@
-"""Decides whether machines get /dev/kvm: not if a node found since the host's boot that it runs no guests.
+"""Decides whether machines get /dev/kvm. They get it unless a node has found that KVM does not work here.
 
 Each node tests KVM when it boots (``guests/qemu/accelerator.py``). This takes three seconds if /dev/kvm can
 be opened but guests hang. All nodes run the host's kernel, so the first node's result holds for all others.
-It is kept in the cache until the host boots again.
+The result is cached until the host boots again.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from kvorum.lab import cache
 
 DEVICE = "/dev/kvm"
 _FOUND = Path("run/kvorum/accelerator.json")
-"""The file below a node's root with its result."""
+"""The file with a node's test result, relative to the node's root."""
 
 
 class _Node(msgspec.Struct, frozen=True):
-    """The part of a node's file that the lab needs. The node's boot identifier is its own, not the host's."""
+    """The part of a node's result file that the lab needs. Its boot id is omitted: it is not the host's."""
 
     result: Accelerator
 
@@ -33,7 +33,7 @@ class _Kept(msgspec.Struct, frozen=True):
 
 
 def runs_guests() -> bool:
-    """False if a node found since the host's boot that KVM runs no guests here. True if this is unknown."""
+    """Returns whether KVM can run guests here: True unless a node's test failed since the host booted."""
     try:
         kept = msgspec.json.decode(_place().read_bytes(), type=_Kept)
     except (FileNotFoundError, msgspec.MsgspecError):
@@ -42,7 +42,7 @@ def runs_guests() -> bool:
 
 
 def note(root: Path) -> None:
-    """Store the result of a running node that has the device. Does nothing without a result."""
+    """Cache the KVM test result of the running node at ``root``, which has /dev/kvm, if it has a result."""
     try:
         found = msgspec.json.decode((root / _FOUND).read_bytes(), type=_Node)
     except (FileNotFoundError, ProcessLookupError, msgspec.MsgspecError):

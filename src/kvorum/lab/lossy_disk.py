@@ -52,7 +52,7 @@ class Content:
     data: bytearray = field(default_factory=bytearray)
     dirty: list[tuple[int, int]] = field(default_factory=list)
     kept: int = 0
-    """The shortest length since the last sync. Up to here, the disk's content is still valid."""
+    """The file's shortest length since the last sync. The content on disk beyond it was truncated."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,7 +102,7 @@ class LossyDisk:
         return len(inode.target.encode()) or len(self._contents.get(ino, Content()).data)
 
     def links(self, ino: int) -> int:
-        """Returns the number of names of an inode. For a directory this is 2, which programs accept."""
+        """Returns an inode's link count. For a directory it is always 2, which programs accept."""
         if self.inode(ino).is_directory:
             return 2
         return sum(list(i.entries.values()).count(ino) for i in self._inodes.values())

@@ -297,7 +297,7 @@ class MachineRuntime:
         await run("ip", "-n", name, "-batch", "-", text=plan.interfaces_setup(self.machine))
 
     async def _unplug(self) -> None:
-        """Remove the ports, the network namespace and the lossy disk. They may be removed already."""
+        """Remove the ports, the network namespace and the lossy disk. Missing ones are skipped."""
         if self._lossy:
             with suppress(ProcessLookupError):
                 self._lossy.kill()

@@ -1,6 +1,6 @@
-"""The host's ``kvorum`` command: the lab, ``serve`` and ``ha``.
+"""The host's ``kvorum`` command, with the subcommands ``lab``, ``serve`` and ``ha``.
 
-The last two are imported only when called.
+The modules of ``serve`` and ``ha`` are imported only when those commands run.
 """
 
 from __future__ import annotations

@@ -133,7 +133,7 @@ class Places:
 
     @property
     def record(self) -> Path:
-        """The file with what ``down`` must know when the supervisor is dead (JSON)."""
+        """The JSON file with the settings that the lab was started with, and the pid of its init."""
         return self.state / "lab.json"
 
     @property
@@ -153,7 +153,7 @@ class Places:
 
     @property
     def cgroup(self) -> str:
-        """The name of the lab's control group. It differs for each pair of directories."""
+        """The name of the lab's control group. It is unique for each state directory."""
         if self == Places():
             return "kvorum-lab"
         return f"kvorum-lab-{sha256(str(self.state).encode()).hexdigest()[:8]}"
@@ -165,7 +165,10 @@ class Places:
 
 @dataclass(frozen=True, slots=True)
 class MachinePlaces:
-    """The directories and files of a machine. All but ``root`` and ``btrfs`` survive a power cut."""
+    """The directories and files of a machine.
+
+    They survive a power cut. Only ``lossy_mount`` is unmounted, and loses its unsynced writes.
+    """
 
     base: Path
 

@@ -1,4 +1,4 @@
-"""The lab's power switch: each node can switch the others off and on, as by their BMCs.
+"""The lab's power switch: each node can switch the others off and on, as if through their BMCs.
 
 A node sees a unix socket. It writes ``off n3``, ``on n3`` or ``status n3``, and reads ``on``, ``off`` or a
 sentence that says what is wrong. The fence agent ``fence_lab`` uses it.
@@ -16,11 +16,11 @@ from kvorum.core.errors import KvorumError
 NAME = "power"
 
 Switch = Callable[[str, str], Awaitable[str]]
-"""Carries an action out on a machine and returns whether that is ``on`` or ``off`` then."""
+"""Takes an action and a machine's name, runs the action, and returns the new state: ``on`` or ``off``."""
 
 
 async def serve(folder: Path, switch: Switch) -> asyncio.Server:
-    """Listen for a machine's agents; raises ``OSError``."""
+    """Listen for one machine's fence agents on a socket in ``folder``. Raises ``OSError``."""
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(OSError, ValueError):

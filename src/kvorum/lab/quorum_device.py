@@ -14,7 +14,7 @@ _ROOT_LOGIN = (
 
 
 def add_quorum_device(lab: Lab, nodes: Sequence[str], machine: str = "p1") -> None:
-    """Set the QDevice up and wait for its vote; nothing to do where there is one. Raises ``LabError``."""
+    """Set up a QDevice unless the cluster has one, and wait for its vote. Raises ``LabError``."""
 
     def run(where: str, *argv: str, input: str | None = None) -> str:
         return lab.exec(where, list(argv), timeout_s=180.0, check=True, input=input).stdout

@@ -11,7 +11,7 @@ _CHUNK_BYTES = 1 << 16
 
 
 async def serve(listening: socket.socket, host: str, port: int) -> asyncio.Server:
-    """Relay connections to ``listening``, a socket of the host, to ``host:port`` in this namespace."""
+    """Accept connections on the host's socket ``listening``, and relay them to ``host:port`` in the lab."""
 
     async def one(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:

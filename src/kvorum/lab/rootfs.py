@@ -1,8 +1,8 @@
 """Builds and caches Debian root file systems, for the lab's machines and for building the package.
 
-A root is found by a hash of everything in it. It is built in two layers. The base has Debian's packages,
-including the dependencies of Kvorum's .deb, and takes half a minute. A copy of the base with the .deb
-installed takes seconds.
+A root's cache key is a hash of its package list and of Kvorum's .deb. A root is built in two layers. The base
+has Debian's packages, including the dependencies of Kvorum's .deb, and takes half a minute. A copy of the
+base with the .deb installed takes seconds.
 
 A root gets its name only when it is complete. Builders wait for each other.
 """
@@ -126,7 +126,7 @@ def dependencies(deb: Path) -> list[str]:
 def names_in(fields: str) -> list[str]:
     """Returns the package names in ``Depends:`` lines, without versions.
 
-    Of alternatives, the first counts.
+    For alternatives (``a | b``), only the first is returned.
     """
     listed = ",".join(line.partition(":")[2] for line in _unfolded(fields))
     firsts = (entry.split("|")[0].strip() for entry in listed.split(","))
@@ -157,7 +157,7 @@ def in_root(root: Path, command: Sequence[str], cause: str, **environment: str) 
 
 
 def write_disk(root: Path, raw: Path, spare_bytes: int = 64 << 20) -> None:
-    """Write what is in ``root`` as an ext4 file system into the file ``raw``. Raises ``RootError``."""
+    """Write the content of ``root`` as an ext4 file system into the file ``raw``. Raises ``RootError``."""
     cause = f"A disk of '{root}' can't be made"
     used = int(_run(["du", "--summarize", "--bytes", "--one-file-system", str(root)], cause).split()[0])
     with raw.open("wb") as file:

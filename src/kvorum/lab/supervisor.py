@@ -129,7 +129,7 @@ class Supervisor:
                 await machine.boot()
 
     async def _switch(self, action: str, name: str) -> str:
-        """Do what a BMC does for another node's fence agent: return whether the machine is on."""
+        """Run a fence agent's action on a machine, as its BMC would. Returns ``on`` or ``off``."""
         machine = self._find({"machine": name})
         if action not in ("on", "off", "status"):
             raise ValueError(f"the power switch knows no '{action}'")

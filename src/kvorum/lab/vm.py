@@ -1,4 +1,4 @@
-"""Runs a virtual machine with its own kernel, for tests that can't use the host's as the lab's nodes do.
+"""Runs a virtual machine with its own kernel, for tests that can't share the host's kernel like lab nodes.
 
     with Vm(build(root), folder) as vm:
         vm.run("modprobe", "softdog")
@@ -93,8 +93,8 @@ class Vm:
     ) -> CompletedProcess[str]:
         """Run a command as root and wait until it has ended. Use ``tee`` and ``cat`` to copy files.
 
-        Processes that it leaves in the background must not inherit its output. Raises ``VmError``, also when
-        the status isn't 0, unless ``check`` is off.
+        Background processes must not inherit the command's output. Raises ``VmError`` if the machine goes
+        down or the command times out, and, with ``check``, if the exit status is not 0.
         """
         done = asyncio.run(self._run(command, input, timeout_s))
         if check and done.returncode:

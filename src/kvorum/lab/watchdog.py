@@ -1,7 +1,7 @@
 """Simulates a machine's hardware watchdog, in the lab's supervisor. It can reset a machine that is frozen.
 
 The machine uses a unix socket instead of /dev/watchdog (``kvorum.ha.daemons.watchdog``). It regularly sends
-the line ``feed SECONDS``, and ``close`` to disarm the watchdog. If the connection ends without that, the
+the line ``feed SECONDS``, and ``close`` to disarm the watchdog. If the connection ends without ``close``, the
 watchdog stays armed.
 """
 

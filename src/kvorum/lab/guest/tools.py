@@ -26,7 +26,7 @@ class Tools:
         self._wrap("syslinux", "usr/bin/syslinux")
 
     def _wrap(self, name: str, program: str) -> None:
-        """Returns a script that starts a program under its own name, which mtools and others depend on."""
+        """Write a wrapper script that runs ``program`` with ``name`` as argv[0], which mtools depends on."""
         script = self._bin / name
         loader, libraries = self._root / _LOADER, self._root / _LIBRARIES
         command = f"'{loader}' --argv0 {name} --library-path '{libraries}' '{self._root / program}'"
