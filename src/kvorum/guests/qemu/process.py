@@ -136,7 +136,10 @@ def state(pid: int) -> str:
 
 
 def of_users(first: int, last: int, name: str) -> dict[int, int]:
-    """Returns the uids of users' processes, by pid. The name of the program must begin with ``name``."""
+    """Returns the uid, by pid, of each process whose uid is between ``first`` and ``last``.
+
+    Only processes whose program's name begins with ``name`` count.
+    """
     found = {}
     for path in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
