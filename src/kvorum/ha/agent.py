@@ -90,6 +90,11 @@ def leave(agent: Agent, why: Leaving, policy: Policy) -> Agent:
     return replace(leaving, mode=Mode.MAINTENANCE if policy is Policy.MIGRATE else Mode.SHUTDOWN)
 
 
+def with_mode(agent: Agent, status: ManagerStatus) -> Agent:
+    """Return the LRM's state with the mode that the manager's record asks for. This needs no lease."""
+    return replace(agent, mode=_mode(agent, status))
+
+
 def plan(
     agent: Agent, status: ManagerStatus, resources: Mapping[str, Resource], running: Collection[str]
 ) -> tuple[Agent, list[Job]]:
@@ -97,7 +102,7 @@ def plan(
 
     ``running`` has the resources whose guests run on this node.
     """
-    agent = replace(agent, mode=_mode(agent, status))
+    agent = with_mode(agent, status)
     own = {sid: each for sid, each in status.resources.items() if each.node == agent.node}
     uids = {each.uid for each in own.values()}
     results = {uid: result for uid, result in agent.results.items() if uid in uids}

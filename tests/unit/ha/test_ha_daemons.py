@@ -16,7 +16,7 @@ from kvorum.core.errors import KvorumError, NoQuorum
 from kvorum.core.paths import Paths
 from kvorum.ha import status_file
 from kvorum.ha.agent import Leaving
-from kvorum.ha.changes import read_status
+from kvorum.ha.changes import give, read_status
 from kvorum.ha.daemons import agent as agent_module
 from kvorum.ha.daemons import disk_check, leaving, life, watchdog, wire
 from kvorum.ha.daemons import lrm as lrm_module
@@ -25,7 +25,9 @@ from kvorum.ha.daemons.crm import Crm
 from kvorum.ha.daemons.link import SOCKET
 from kvorum.ha.daemons.lrm import Lrm, listening
 from kvorum.ha.heartbeat import Incarnation
-from kvorum.ha.model import Disarm, ManagerStatus, State
+from kvorum.ha.model import Disarm, ManagerStatus, Mode, State
+from kvorum.ha.orders import ArmOrder
+from kvorum.ha.reports import lrm_reports
 from kvorum.ha.timing import Timing
 from kvorum.interface import TaskLog
 from kvorum.store import Delete, Expect, Operation, Store, Write
@@ -355,6 +357,21 @@ async def test_the_watchdog_stays_armed_until_the_store_confirms_that_ha_is_disa
         monkeypatch.setattr(world.store, "transact", transact)
         await until(lambda: world.device.said[-1] == "close")
         assert world.guests.on == {100}
+
+
+async def test_after_arming_a_guest_counts_as_protected_only_with_a_watchdog(world: World) -> None:
+    async with world.running():
+        await world.configure("vm: 100\n")
+        await until(lambda: world.guests.on == {100} and read_status(world.store).resources["vm:100"].seen)
+        await give(world.store, ArmOrder(Disarm(freeze=False)), who="root@pam")
+        await until(lambda: read_status(world.store).disarm == Disarm(freeze=False, complete=True))
+        await until(lambda: world.device.said[-1] == "close")
+        world.device.path.unlink()
+        await give(world.store, ArmOrder(None), who="root@pam")
+        await until(lambda: lrm_reports(world.store)["n1"].mode is Mode.ACTIVE)
+        status = read_status(world.store).resources["vm:100"]
+        assert status.uid not in lrm_reports(world.store)["n1"].results
+        assert not status.seen
 
 
 def test_each_start_is_a_new_life_and_each_boot_a_later_one(tmp_path: Path) -> None:

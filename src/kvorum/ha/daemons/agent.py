@@ -11,7 +11,6 @@ import contextlib
 import logging
 import time
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import replace
 from pathlib import Path
 from typing import Protocol
 
@@ -150,6 +149,7 @@ class GuestAgent:
             running |= self._jobs.keys()  # a guest that has stopped may still be replicating
         if self._grant.leaving and self._agent.leaving is None:
             self._agent = decisions.leave(self._agent, self._grant.leaving, self._facts.shutdown_policy())
+        self._agent = decisions.with_mode(self._agent, status)  # the mode decides whether a lease is needed
         needed = decisions.needs_lease(self._agent, status, running)
         frozen = self._agent.leaving is not None and decisions.may_end(self._agent, status, running)
         self._version = self._facts.version(resources)
@@ -159,16 +159,11 @@ class GuestAgent:
         elif not self._released:
             self._released = decisions.may_disarm(running, final=bool(running) and self._is_final())
         link.send(Need(needed, runs, self._version, frozen, final=self._released))
-        planned, jobs = decisions.plan(self._agent, status, resources, running)
-        if needed and not self._granted():
-            # Without a lease, the observed state proves nothing, and no action is allowed.
-            self._agent = replace(self._agent, mode=planned.mode)
-            jobs = []
-        else:
-            self._agent = planned
-            jobs += _strays(self._store.node, status, resources, running)
-        for job in jobs:
-            self._begin(job, resources)
+        # Without a lease, the observed state proves nothing, and no action is allowed.
+        if not needed or self._granted():
+            self._agent, jobs = decisions.plan(self._agent, status, resources, running)
+            for job in jobs + _strays(self._store.node, status, resources, running):
+                self._begin(job, resources)
         await self._report(needed, running - resources.keys())
 
     def _is_final(self) -> bool:
