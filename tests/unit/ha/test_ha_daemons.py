@@ -329,6 +329,14 @@ async def test_a_guest_outside_of_ha_is_left_alone(world: World) -> None:
         assert (world.guests.on, world.guests.starts) == ({100, 200}, 0)
 
 
+async def test_a_guest_that_ha_ignores_counts_in_the_load_of_its_node(world: World) -> None:
+    world.guests.on = {100}
+    await world.configure("vm: 100\n\tstate ignored\n")
+    async with world.running():
+        await until(lambda: "n1" in lrm_reports(world.store))
+        assert lrm_reports(world.store)["n1"].others.memory == 64 << 20
+
+
 async def test_the_watchdog_stays_armed_until_the_store_confirms_that_ha_is_disarmed(
     world: World, monkeypatch: Patch
 ) -> None:

@@ -24,7 +24,7 @@ from kvorum.ha.agent import Action, Agent, Job
 from kvorum.ha.changes import read_status
 from kvorum.ha.daemons.facts import GuestFacts
 from kvorum.ha.daemons.link import Grant, Link, LogText, Need, connected
-from kvorum.ha.model import ManagerStatus, Mode, Resource, State, Usage, sid_of, vmid_of
+from kvorum.ha.model import ManagerStatus, Mode, Request, Resource, State, Usage, sid_of, vmid_of
 from kvorum.ha.reports import LrmReport
 from kvorum.ha.status_file import FILE as MANAGER_STATUS
 from kvorum.interface import TaskLog, Work
@@ -164,7 +164,8 @@ class GuestAgent:
             self._agent, jobs = decisions.plan(self._agent, status, resources, running)
             for job in jobs + _strays(self._store.node, status, resources, running):
                 self._begin(job, resources)
-        await self._report(needed, running - resources.keys())
+        managed = {sid for sid, each in resources.items() if each.request is not Request.IGNORED}
+        await self._report(needed, running - managed)
 
     def _is_final(self) -> bool:
         """Return whether the store has confirmed the manager's record. If not, request that."""
