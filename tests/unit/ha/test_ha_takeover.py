@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from kvorum.guests import GuestConfig
@@ -14,11 +15,11 @@ from kvorum.ha.daemons.replicas import ReplicaFacts
 from kvorum.ha.daemons.takeover import operations
 from kvorum.ha.manager import decide
 from kvorum.ha.model import ManagerStatus, Node, NodeState, Resource, State, Status
-from kvorum.ha.round import Facts
+from kvorum.ha.round import Facts, Lock, Takeover
 from kvorum.ha.sentences import sentence
 from kvorum.replication import failover
 from kvorum.replication.failover import Copy
-from kvorum.store import MakeDirectory, Operation, Rename
+from kvorum.store import MakeDirectory, Operation, Rename, Write
 from kvorum.store.memory import MemoryStore
 
 FROM, TO = "nodes/n1/qemu-server/100.conf", "nodes/n2/qemu-server/100.conf"
@@ -89,3 +90,27 @@ async def test_the_manager_writes_a_takeover_from_a_replica_and_reports_the_data
     assert failover.pending(store, 100)
     (event,) = events
     assert "the last 12 s before node n1 failed are lost" in sentence(event)
+
+
+async def test_a_guest_whose_new_node_fails_before_the_start_can_still_return_to_its_own_disks() -> None:
+    store = MemoryStore("n3")
+    text = "scsi0: local:100/vm-100-disk-0.qcow2,size=1G\n"
+    await store.write(FROM, text)
+    await store.transact([MakeDirectory(f"nodes/{node}/qemu-server") for node in ("n2", "n3")])
+    needs = failover.needs(GuestConfig.parse(100, text), ())
+    assert needs is not None
+    told = Copy(job="100-1", vmid=100, guest=needs.guest, at=100.0, disks=needs.disks)
+    await store.publish(failover.KEY, failover.encode([told]))
+    first = failover.Failover(vmid=100, job="100-0", source="n1", target="n2", at=105.0, lost_s=5.0)
+    await store.transact(
+        [
+            Rename(FROM, TO),
+            Write.of(TO, f"lock: {failover.LOCK}\n{text}"),
+            Write(failover.path(100), msgspec.json.encode(first)),
+        ]
+    )
+    file = store.read(TO)
+    assert file is not None
+    _, record = ReplicaFacts(store).takeover(file, Takeover("vm:100", "n2", "n3", Lock.SETTLE, 100.0), 200.0)
+    assert record is not None
+    assert (record.source, record.target, record.lock, record.lost_s) == ("n1", "n3", "", 10.0)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import NamedTuple
 
 import msgspec
@@ -82,11 +83,16 @@ class ReplicaFacts:
         """
         vmid = vmid_of(what.sid)
         record, needs = failover.read(self._store, vmid), self.needs(vmid, file)
-        if record is not None and not record.settled and what.target == record.source:
-            return _to_own_disks(file, what, record), None
+        lock = "" if what.lock is Lock.REMOVE else lock_of(file.text)
+        if record is not None and not record.settled:
+            if what.target == record.source:
+                return _to_own_disks(file, what, record), None
+            # The guest never ran on the node that is lost now. Its disks are still on the first one.
+            what, lock = replace(what, source=record.source), record.lock
+            last_sign = record.at + record.lost_s
         copy = self._complete(vmid, needs).get(what.target) if needs is not None else None
         assert needs is not None and copy is not None, "the decision was based on this restore point"
-        return _from_replica(file, what, needs, copy, last_sign)
+        return _from_replica(file, what, needs, copy, last_sign, lock)
 
     def _complete(self, vmid: int, needs: Needs) -> dict[str, Copy]:
         newest = {
@@ -115,17 +121,17 @@ def _needs(vmid: int, read: _Read) -> Needs | None:
 
 
 def _from_replica(
-    file: File, what: Takeover, needs: Needs, copy: Copy, last_sign: float
+    file: File, what: Takeover, needs: Needs, copy: Copy, last_sign: float, lock: str
 ) -> tuple[list[Operation], Failover]:
     """Return the operations that give a guest to a node with a replica, and the record of the failover.
 
-    The configuration stays locked until that node has switched the guest to the replica's disks.
+    The configuration stays locked until that node has switched the guest to the replica's disks. ``lock`` is
+    the lock that the guest gets back if it returns to its own disks.
     """
     vmid = vmid_of(what.sid)
     record = Failover(
         vmid=vmid, job=copy.job, source=what.source, target=what.target, at=copy.at,
-        lost_s=max(0.0, round(last_sign - copy.at, 1)),
-        lock="" if what.lock is Lock.REMOVE else lock_of(file.text),
+        lost_s=max(0.0, round(last_sign - copy.at, 1)), lock=lock,
         guest=needs.guest, volumes=needs.disks, uuid=needs.uuid,
     )  # fmt: skip
     target = config_path(what.target, vmid)
