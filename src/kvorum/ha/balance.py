@@ -93,7 +93,8 @@ def _candidates(round: Round, source: str, loads: dict[str, float]) -> list[_Can
         needs = [board.need(sid, running=True) for sid in bundle]
         need = Usage(sum(each.cpus for each in needs), sum(each.memory for each in needs))
         less = max(loads[source] - weigh(need, board.nodes[source].capacity), 0.0)
-        for target in ranks[0] - board.taboo(leader):
+        having = [nodes for sid in bundle if (nodes := board.with_disks(sid)) is not None]
+        for target in ranks[0].intersection(*having) - board.taboo(leader):
             if loads[target] >= mean or not board.fits(leader, target):
                 continue
             more = loads[target] + weigh(need, board.nodes[target].capacity)

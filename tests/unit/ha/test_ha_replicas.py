@@ -8,9 +8,10 @@ import pytest
 
 from kvorum.ha.admission import Cause, outlook
 from kvorum.ha.manager import decide
-from kvorum.ha.model import ManagerStatus, Node, NodeState, Resource, Result, State, Status
+from kvorum.ha.model import ManagerStatus, Node, NodeState, Resource, Result, State, Status, Usage
+from kvorum.ha.placement import Scheduler
 from kvorum.ha.round import Decisions, Facts
-from kvorum.ha.rules import Constraints, NodeAffinity, compile_rules
+from kvorum.ha.rules import Constraints, NodeAffinity, ResourceAffinity, compile_rules
 from kvorum.ha.waits import Cause as Waits
 
 NODES = ("n1", "n2", "n3")
@@ -99,6 +100,20 @@ def running(copies: Mapping[str, float] | None, *, node: str, preferred: str) ->
 def test_a_guest_returns_to_the_node_that_it_prefers_once_its_replica_there_is_complete() -> None:
     assert running({}, node="n2", preferred="n1").state is State.STARTED
     assert running({"n1": 1.0}, node="n2", preferred="n1").target == "n1"
+
+
+def test_balancing_moves_guests_that_stay_together_only_to_a_node_with_all_their_replicas() -> None:
+    size = Usage(1, 1)
+    resources = {
+        "vm:1": Resource("vm:1", node="n1", size=size),
+        "vm:2": Resource("vm:2", node="n1", size=size, copies={"n3": 1.0}),
+    }
+    nodes = {name: Node(name, capacity=Usage(8, 8)) for name in NODES}
+    nodes["n1"] = Node("n1", capacity=Usage(8, 8), others=Usage(4, 4))
+    status = ManagerStatus(dict.fromkeys(resources, Status(State.STARTED, "n1", seen=True, running=True)))
+    rules = compile_rules((ResourceAffinity("r", frozenset(resources), together=True),), NODES)
+    facts = Facts(nodes, resources, rules, Scheduler(by_load=True, auto_rebalance=True, hold=1))
+    assert [each.target for each in decide(status, facts).status.resources.values()] == ["n3", "n3"]
 
 
 def test_the_outlook_names_a_missing_replica() -> None:
