@@ -139,8 +139,7 @@ def _take(round: Round, order: Order) -> None:
             if sid not in round.statuses:
                 _refuse(round, f"{sid} is not managed by HA.")
             elif isinstance(what, Stop):
-                round.amend(sid, order=what)
-                round.say("stop_request", service=sid, timeout=what.timeout)
+                _take_stop(round, sid, what)
             else:
                 _take_move(round, sid, what)
         case MaintenanceOrder(node, True):
@@ -179,6 +178,14 @@ def _take_off(round: Round, node: str) -> None:
     for sid, status in list(round.statuses.items()):
         if status.node == node and status.state is State.FREEZE:
             round.change(sid, State.FENCE)
+
+
+def _take_stop(round: Round, sid: str, stop: Stop) -> None:
+    """Accept an order to stop. It ends with the next change of state, so the request is changed at once."""
+    round.amend(sid, order=stop)
+    if round.disarm is None and round.resources[sid].request is Request.STARTED:
+        round.requests[sid] = Request.STOPPED
+    round.say("stop_request", service=sid, timeout=stop.timeout)
 
 
 def _take_move(round: Round, sid: str, move: Move) -> None:

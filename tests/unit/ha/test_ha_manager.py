@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
 from kvorum.ha.manager import decide
-from kvorum.ha.model import ManagerStatus, Node, NodeState, Resource, Result, State, Status
-from kvorum.ha.orders import OffOrder
+from kvorum.ha.model import ManagerStatus, Node, NodeState, Request, Resource, Result, State, Status, Stop
+from kvorum.ha.orders import OffOrder, ResourceOrder
 from kvorum.ha.round import Facts
 from kvorum.ha.rules import NodeAffinity, compile_rules
 
@@ -53,3 +55,11 @@ def test_a_move_that_fails_is_repeated_less_and_less_often() -> None:
             moves.append(now)
         now = decided.again_at or now
     assert moves == [1000.0, 1010.0, 1030.0, 1070.0]
+
+
+@pytest.mark.parametrize("state", [State.REQUEST_START, State.MIGRATE, State.FREEZE, State.STOPPED])
+def test_an_order_to_stop_is_not_lost_while_a_guest_is_in_another_state_than_started(state: State) -> None:
+    status = ManagerStatus({"vm:1": Status(state, "n1", "1", "n2" if state is State.MIGRATE else "")})
+    nodes = {name: Node(name) for name in ("n1", "n2")}
+    facts = Facts(nodes, {"vm:1": Resource("vm:1", node="n1")}, orders=[ResourceOrder("vm:1", Stop(0))])
+    assert decide(status, facts).requests == {"vm:1": Request.STOPPED}
