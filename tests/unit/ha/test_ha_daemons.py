@@ -25,6 +25,7 @@ from kvorum.ha.daemons.crm import Crm
 from kvorum.ha.daemons.link import SOCKET
 from kvorum.ha.daemons.lrm import Lrm, listening
 from kvorum.ha.heartbeat import Incarnation
+from kvorum.ha.lease import Lease
 from kvorum.ha.model import Disarm, ManagerStatus, Mode, State
 from kvorum.ha.orders import ArmOrder
 from kvorum.ha.reports import lrm_reports
@@ -243,6 +244,23 @@ async def test_a_node_whose_system_disk_takes_no_writes_is_reset(world: World, m
             with contextlib.suppress(FileExistsError):  # a running check has created the file again
                 file.mkdir()
         await until(lambda: "feed 0" in world.device.said)
+
+
+async def test_a_node_that_has_waited_long_for_its_lease_is_not_reset(
+    world: World, monkeypatch: Patch
+) -> None:
+    monkeypatch.setattr(Lease, "holds", lambda self, now: False)
+    async with world.running() as lrm:
+        await world.configure("vm: 100\n")
+        await until(lambda: lrm._needed)
+        lrm._disk._succeeded -= 2 * disk_check.PATIENCE_S  # as after a long wait for the other nodes
+        beat = world.store.published(lrm_module.BEAT).get("n1")
+        await until(lambda: world.store.published(lrm_module.BEAT).get("n1") != beat)
+        beat = world.store.published(lrm_module.BEAT).get("n1")  # the first may be from an earlier second
+        await until(lambda: world.store.published(lrm_module.BEAT).get("n1") != beat)
+        monkeypatch.undo()
+        await until(lambda: world.guests.on == {100} or "feed 0" in world.device.said)
+        assert not lrm._resets
 
 
 async def test_where_the_system_disk_takes_no_write_no_guest_is_started(world: World) -> None:

@@ -300,6 +300,8 @@ class Lrm:
             return
         lease = self._liveness.lease if self._liveness is not None else None
         if lease is None or self._ended or not lease.holds(self._clock()):
+            if self._watchdog is None:
+                self._disk.rest()  # the disk is not checked while the node waits for its lease
             return
         if self._watchdog is None and not self._needed:
             return
