@@ -25,7 +25,7 @@ from kvorum.guests.methods.configuration import create
 from kvorum.guests.methods.settings import CreateParameters
 from kvorum.guests.restoring import RestoreOptions, Restoring
 from kvorum.guests.volumes.unfinished import VolumeOperation
-from kvorum.interface import Context, Identity, Services
+from kvorum.interface import Context, Identity, Services, Work
 from kvorum.storage import Storages, images
 
 pytestmark = pytest.mark.skipif(not shutil.which("qemu-storage-daemon"), reason="no qemu-storage-daemon here")
@@ -264,3 +264,30 @@ async def test_a_guest_is_created_from_a_backup_with_settings_of_ones_own(tmp_pa
     await work.run(world.log)
     world.assert_sound()
     assert world.config().memory_mib == 96
+
+
+async def overwrite(world: World, rights: set[tuple[str, str]], **options: Any) -> Work:
+    """Asks to overwrite VM 100, as a user who may read the backup and has these other rights."""
+    name = "vzdump-qemu-104-2026_03_13-21_00_04.vma.zst"
+    text = (world.store.read("storage.cfg") or pytest.fail("gone")).text
+    if "backup" not in text:
+        await world.store.write("storage.cfg", text.replace("images", "images,backup"))
+    (world.root / "vz/dump").mkdir(exist_ok=True)
+    shutil.copy(world.root / "web.vma.zst", world.root / "vz/dump" / name)
+    services = Services()
+    services.add(GuestManager, world.node.manager)
+    services.add(Storages, world.node.storages)
+    given = NEEDED - {("/vms/100", "VM.Allocate")} | rights
+    ctx = Context(world.node.store, services, Identity("owner@pve"), Rights(given))
+    wish = RestoreOptions(100, f"local:backup/{name}", storage="other", force=True, **options)
+    return await RestoreWork(world.restores).work(ctx, wish)
+
+
+async def test_the_right_on_a_pool_does_not_overwrite_a_guest_outside_of_it(tmp_path: Path) -> None:
+    world = World(tmp_path / "world")
+    await world.setup(guest=True)
+    await world.store.write("user.cfg", "pool:mine::::\n")
+    on_pool = ("/pool/mine", "VM.Allocate")
+    with pytest.raises(PermissionDenied, match=r"/vms/100, VM.Allocate"):
+        await overwrite(world, {on_pool}, pool="mine")
+    await overwrite(world, {on_pool, ("/vms/100", "VM.Allocate")}, pool="mine")

@@ -105,6 +105,8 @@ def _check_vm(ctx: Context, options: RestoreOptions) -> None:
     there = ctx.service(GuestManager).registry.exists(options.vmid)
     if not (there and not options.pool and ctx.allowed(f"/vms/{options.vmid}", "VM.Backup")):
         check_place(ctx, options.vmid, options.pool or None)
+        if there and options.force:
+            check_place(ctx, options.vmid, None)  # the right on a pool is only enough for a new VM
 
 
 def check_content(ctx: Context, prepared: Prepared, vmid: int) -> None:
