@@ -291,3 +291,14 @@ async def test_the_right_on_a_pool_does_not_overwrite_a_guest_outside_of_it(tmp_
     with pytest.raises(PermissionDenied, match=r"/vms/100, VM.Allocate"):
         await overwrite(world, {on_pool}, pool="mine")
     await overwrite(world, {on_pool, ("/vms/100", "VM.Allocate")}, pool="mine")
+
+
+async def test_the_right_to_back_up_does_not_change_settings(tmp_path: Path) -> None:
+    world = World(tmp_path / "world")
+    await world.setup(guest=True)
+    operator, changes = ("/vms/100", "VM.Backup"), {"memory": "65536"}
+    with pytest.raises(PermissionDenied, match=r"/vms/100, VM.Config.Memory"):
+        await overwrite(world, {operator}, changes=changes)
+    await overwrite(world, {operator})
+    await overwrite(world, {operator, ("/vms/100", "VM.Config.Memory")}, changes=changes)
+    await overwrite(world, {operator, ("/vms/100", "VM.Allocate")}, changes=changes)

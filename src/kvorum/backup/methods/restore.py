@@ -14,7 +14,7 @@ from kvorum.guests.methods.cluster_options import mac_prefix
 from kvorum.guests.methods.configuration import check_place
 from kvorum.guests.methods.parameters import GuestPath
 from kvorum.guests.methods.rate import rate_kib_s
-from kvorum.guests.methods.setting_rights import check_given, is_root
+from kvorum.guests.methods.setting_rights import check_change, check_given, is_root
 from kvorum.guests.methods.settings import LIVE_RESTORE
 from kvorum.guests.methods.volume_rights import check_drive_rights
 from kvorum.guests.restoring import RestoreOptions, Restoring
@@ -101,9 +101,16 @@ async def find_archive(ctx: Context, archive: str) -> Archive:
 
 
 def _check_vm(ctx: Context, options: RestoreOptions) -> None:
-    """Check the right to make or overwrite the VM. Whoever may back up a VM may also restore it."""
-    there = ctx.service(GuestManager).registry.exists(options.vmid)
-    if not (there and not options.pool and ctx.allowed(f"/vms/{options.vmid}", "VM.Backup")):
+    """Check the right to make or overwrite the VM.
+
+    Whoever may back up a VM may also restore it, but needs the usual rights to change settings on the way.
+    """
+    registry, path = ctx.service(GuestManager).registry, f"/vms/{options.vmid}"
+    there = registry.exists(options.vmid)
+    if there and not options.pool and ctx.allowed(path, "VM.Backup"):
+        if options.changes and not ctx.allowed(path, "VM.Allocate"):
+            check_change(ctx, options.changes, (), registry.config(options.vmid))
+    else:
         check_place(ctx, options.vmid, options.pool or None)
         if there and options.force:
             check_place(ctx, options.vmid, None)  # the right on a pool is only enough for a new VM
