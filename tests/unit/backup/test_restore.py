@@ -15,6 +15,7 @@ from sample_archives import write_archive
 from stand_ins import Everything
 from tenants import Rights
 
+from kvorum.access import read_users
 from kvorum.backup.errors import BackupError
 from kvorum.backup.methods.restore import RestoreWork
 from kvorum.backup.restore.restore import Restores
@@ -302,3 +303,11 @@ async def test_the_right_to_back_up_does_not_change_settings(tmp_path: Path) -> 
     await overwrite(world, {operator})
     await overwrite(world, {operator, ("/vms/100", "VM.Config.Memory")}, changes=changes)
     await overwrite(world, {operator, ("/vms/100", "VM.Allocate")}, changes=changes)
+
+
+async def test_an_overwritten_guest_may_already_be_in_its_pool(tmp_path: Path) -> None:
+    world = World(tmp_path / "world")
+    await world.setup(guest=True)
+    await world.store.write("user.cfg", "pool:web::100::\n")
+    await world.restore(force=True, pool="web")
+    assert world.config().name == "web01" and read_users(world.store).pools["web"].vms == {100}

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from kvorum.access import put_in_pool
+from kvorum.access import put_in_pool, read_users
 from kvorum.backup.archive.windows import NO_RANDOM_ACCESS
 from kvorum.backup.errors import BackupError
 from kvorum.backup.restore.live import LiveRestore
@@ -114,7 +114,8 @@ class Restores:
             if prepared.plan.firewall:
                 rules = Write.of(f"firewall/{vmid}.fw", prepared.plan.firewall)
                 await self._registry.store.transact([rules], who=who)
-        if options.pool:
+        pool = read_users(self._registry.store).pools.get(options.pool)
+        if options.pool and (pool is None or vmid not in pool.vms):
             await put_in_pool(self._registry.store, options.pool, vmid, who=who)
         if options.start and not options.live:
             await self._manager.start(vmid, say=log.line)
