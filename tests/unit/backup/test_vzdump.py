@@ -272,6 +272,14 @@ async def test_a_script_accompanies_the_job_and_can_refuse(saved: Saved) -> None
         await saved.back_up(script=str(script))
 
 
+async def test_a_script_is_told_the_storage_and_its_directory_in_every_phase(saved: Saved) -> None:
+    script, heard = saved.world.root / "hook", saved.world.root / "heard"
+    script.write_text(f'#!/bin/sh\necho "$STOREID|$DUMPDIR" >> {heard}\n')
+    script.chmod(0o755)
+    await saved.back_up(script=str(script))
+    assert set(heard.read_text().splitlines()) == {f"shared|{saved.dump}"}
+
+
 def test_options_that_contradict_each_other_are_refused() -> None:
     for options, told in (
         ({"dumpdir": "/x", "protected": True}, "needs 'storage'"),

@@ -12,7 +12,7 @@ from kvorum.backup.vzdump.hold import Hold, Holds
 from kvorum.backup.vzdump.hook import HookScript
 from kvorum.backup.vzdump.options import BackupOptions, notes
 from kvorum.backup.vzdump.report import InfoLog, ProgressLines, duration
-from kvorum.backup.vzdump.targets import Target, target_of
+from kvorum.backup.vzdump.targets import Target, directory_of, target_of
 from kvorum.backup.vzdump.throttle import Throttle, regulate
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Disk as PackedDisk
@@ -41,6 +41,10 @@ class GuestBackups:
         self._storages = storages
         self._points = points
         self._holds = holds
+
+    def place(self, options: BackupOptions) -> dict[str, str]:
+        """Returns the variables that tell a hook script where the backups go. Raises ``KvorumError``."""
+        return {"STOREID": options.storage, "DUMPDIR": directory_of(self._storages, options)}
 
     async def make(
         self, vmid: int, options: BackupOptions, hook: HookScript, log: InfoLog, who: str

@@ -81,8 +81,7 @@ class BackupJobs:
         """Back up one guest after the other, and add each result to ``results``."""
         log, options = InfoLog(task_log), job.options
         log.line(f"starting new backup job: {command}")
-        environment = {"STOREID": options.storage} if options.storage else {"DUMPDIR": options.dumpdir}
-        hook = HookScript(options.script, log.line, environment)
+        hook = HookScript(options.script, log.line, self._backups.place(options))
         await hook.run("job-init")
         async with self._one_at_a_time(options, log):
             try:
@@ -127,7 +126,7 @@ class BackupJobs:
         try:
             config = self._manager.registry.config(vmid)
             name = config.name
-            place = {"STOREID": options.storage, "DUMPDIR": options.dumpdir, "HOSTNAME": config.name}
+            place = {**self._backups.place(options), "HOSTNAME": config.name}
             hook = HookScript(options.script, log.line, {"VMTYPE": "qemu", **place})
             await hook.run("backup-start", *words)
             target, size = await self._backups.make(vmid, options, hook, log, who)

@@ -115,6 +115,14 @@ async def target_of(storages: Storages, vmid: int, options: BackupOptions) -> Ta
     return _File(options=options, name=str(path), log=log, unfinished=f"{path}.part", stored=stored)
 
 
+def directory_of(storages: Storages, options: BackupOptions) -> str:
+    """Returns the directory of a job's files, or an empty text for a repository. Raises ``StorageError``."""
+    if not options.storage:
+        return options.dumpdir
+    kind = backup_storage(storages, options.storage)
+    return "" if isinstance(kind, ResticStorage) else str(kind.path(VolumeId(kind.id, "backup/any")).parent)
+
+
 def backup_storage(storages: Storages, name: str) -> StorageKind:
     """Returns a storage for backups. Raises ``StorageError`` if it does not exist or does not allow them."""
     kind = storages.get(name)
