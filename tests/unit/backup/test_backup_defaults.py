@@ -105,3 +105,11 @@ async def test_own_prune_rules_need_the_right_also_on_the_default_storage(tmp_pa
     given = {"node": "n1", "vmid": "100", "prune-backups": "keep-last=1", **storage}
     with pytest.raises(PermissionDenied, match=r"/storage/nas, Datastore.Allocate\)"):
         await vzdump(ctx, VzdumpParameters.model_validate(given))
+
+
+@pytest.mark.parametrize("line", ["compress: zst", "ionice: 9"])
+async def test_a_value_that_no_backup_can_use_is_named(tmp_path: Path, line: str) -> None:
+    ctx = await world(tmp_path, f"storage: nas\n{line}\n")
+    name, value = line.split(": ")
+    with pytest.raises(KvorumError, match=f"/etc/vzdump.conf: {name}: '{value}' is "):
+        await vzdump(ctx, VzdumpParameters.model_validate({"node": "n1", "all": "1"}))

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Literal, cast
 
-from kvorum.core.errors import ParameterError
+from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.storage import prune
 
 Mode = Literal["snapshot", "suspend", "stop"]
@@ -39,7 +39,8 @@ class BackupOptions:
 
     @classmethod
     def of(cls, merged: Mapping[str, object], processors: int) -> BackupOptions:
-        """Returns the job's options from the names and values of vzdump.conf. Raises ``ParameterError``."""
+        """Returns the job's options from the names and values of vzdump.conf. Raises ``KvorumError``."""
+        _check_defaults(merged)
         dumpdir = str(merged.get("dumpdir") or "")
         storage = "" if dumpdir else str(merged["storage"])
         template = str(merged.get("notes-template") or "")
@@ -77,6 +78,14 @@ def notes(template: str, values: Mapping[str, str]) -> str:
     r"""Returns the notes of a backup. ``\n`` is a line break, and ``\\`` a backslash."""
     text = re.sub(r"\\(.)", lambda match: "\n" if match[1] == "n" else match[1], template)
     return _VARIABLE.sub(lambda match: values.get(match[1], match[0]), text)
+
+
+def _check_defaults(merged: Mapping[str, object]) -> None:
+    """Raise ``KvorumError`` for values that the API refuses, so that only vzdump.conf can have them."""
+    if (compress := str(merged["compress"])) not in _SUFFIXES:
+        raise KvorumError(f"/etc/vzdump.conf: compress: '{compress}' is unknown; use {', '.join(_SUFFIXES)}")
+    if (ionice := cast(int, merged["ionice"])) > 8:
+        raise KvorumError(f"/etc/vzdump.conf: ionice: '{ionice}' is too high; use 0 to 8")
 
 
 def _rules(text: str) -> Mapping[str, int]:
