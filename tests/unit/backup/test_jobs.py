@@ -35,6 +35,16 @@ async def test_guests_that_no_job_backs_up_are_named() -> None:
     assert await uncovered("vzdump: a\n\tpool web\n") == [101, 103]
 
 
+@pytest.mark.parametrize("selection", ["vmid 100,102", "pool web"])
+async def test_a_job_of_one_node_does_not_cover_guests_of_another(selection: str) -> None:
+    ctx = context()
+    for node, vmid in (("n1", 100), ("n2", 102)):
+        await ctx.store.write(config_path(node, vmid), "")
+    await ctx.store.write("user.cfg", "pool:web:comment:100,102::\n")
+    await ctx.store.write("jobs.cfg", f"vzdump: a\n\t{selection}\n\tnode n1\n")
+    assert [row["vmid"] for row in await jobs.not_backed_up(ctx, NoParameters())] == [102]
+
+
 async def test_a_backup_job_shows_its_next_run() -> None:
     ctx = context()
     await ctx.store.write("jobs.cfg", "vzdump: a\n\tschedule sat 02:00\n\tall 1\n\nrealm-sync: x\n")

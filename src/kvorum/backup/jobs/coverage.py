@@ -34,6 +34,19 @@ def covered(
     return found
 
 
+def reached(jobs: Iterable[Section], owners: Mapping[int, str], users: str) -> set[int]:
+    """Returns the covered guests that are on a node where their job runs.
+
+    A guest that has left the ``node`` of a job that names it is still covered, so its backup becomes overdue.
+    """
+    return {
+        vmid
+        for job in jobs
+        for vmid in covered([job], owners, users)
+        if job.options.get("node") in (None, owners.get(vmid))
+    }
+
+
 def _ids(text: str) -> set[int]:
     return {int(word) for word in re.split(r"[,;\s]+", text) if word.isdigit()}
 

@@ -146,7 +146,7 @@ async def not_backed_up(ctx: Context, p: NoParameters) -> list[Row]:
     owner_of = owners(ctx.store.guests())
     names = {guest.vmid: guest.name for guests in read_records(ctx.store).values() for guest in guests}
     users = ctx.store.read("user.cfg")
-    covered = coverage.covered(backup_jobs(ctx.store).values(), owner_of, users.text if users else "")
+    covered = coverage.reached(backup_jobs(ctx.store).values(), owner_of, users.text if users else "")
     return [
         {"vmid": vmid, "type": "qemu"} | ({"name": names[vmid]} if names.get(vmid) else {})
         for vmid in sorted(owner_of.keys() - covered)
