@@ -126,3 +126,10 @@ async def test_all_0_selects_no_guests() -> None:
     await jobs.create(ctx, CreateParameters.model_validate({**given, "vmid": "100"}))
     await jobs.update(ctx, UpdateParameters.model_validate(given))
     assert backup_jobs(ctx.store)["a"].options["vmid"] == "100"
+
+
+async def test_a_job_keeps_its_schedule() -> None:
+    ctx = context()
+    await jobs.create(ctx, CreateParameters.model_validate({"id": "a", "schedule": "21:00", "all": "1"}))
+    with pytest.raises(ParameterError, match="set 'enabled' to 0"):
+        await jobs.update(ctx, UpdateParameters.model_validate({"id": "a", "delete": "schedule"}))

@@ -112,6 +112,8 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
         gone |= {name for name in _SELECTIONS if name not in settings}
     if both := gone & settings.keys():
         raise ParameterError(dict.fromkeys(both, "can't be set and deleted at the same time"))
+    if "schedule" in gone:
+        raise ParameterError({"schedule": "can't be deleted; to switch the job off, set 'enabled' to 0"})
     changed = job.changed(settings, gone)
     _check_selection(changed.options)
     await change_jobs(
