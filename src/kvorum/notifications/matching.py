@@ -32,16 +32,16 @@ def targets_of(
 
 
 def matches(matcher: Entry, notification: Notification, moment: datetime.datetime) -> bool:
-    """Returns whether a matcher applies to a notification. Rules that can't be read count as a match."""
-    results = []
+    """Returns whether a matcher applies to a notification. A rule that can't be read keeps nothing back."""
+    results, inverted = [], matcher.flag("invert-match")
     for key, make in RULES.items():
         for text in matcher.all(key):
             try:
                 results.append(make(text)(notification, moment))
             except ValueError:
-                results.append(True)
+                results.append(not inverted)
     found = any(results) if results and matcher.get("mode") == "any" else all(results)
-    return found != matcher.flag("invert-match")
+    return found != inverted
 
 
 def problems(text: str) -> Iterable[str]:

@@ -130,6 +130,7 @@ def test_disabled_inverted_and_broken_matchers() -> None:
         True,
     ]
     assert told("severe", 0), "a rule that can't be read keeps nothing back"
+    assert told("severe", 1), "not even in an inverted matcher"
     assert list(matching.problems(text.format("severe", 0))) == [
         "line 6: 'severe' is not a severity; use info, notice, warning, error, unknown"
     ]
