@@ -69,6 +69,11 @@ class Entry:
         return self.private.values(SECRETS[self.type]) if self.private is not None else ()
 
 
+def _values(section: Section) -> dict[str, tuple[str, ...]]:
+    """Returns all values of each option, also of those that are repeated."""
+    return {key: section.values(key) for key in section.options}
+
+
 def _built_in(type: str, id: str, options: Settings) -> Entry:
     return Entry(SectionFile().with_section(type, id, options).sections[0], origin="builtin")
 
@@ -125,8 +130,7 @@ class Configuration:
     ) -> Configuration:
         """Returns a copy with other options. ``secrets`` replace the former ones, if they are given."""
         if not self._written(entry):
-            section = entry.section.changed(settings, delete)
-            options = {key: section.values(key) for key in section.options}
+            options = _values(entry.section.changed(settings, delete))
             changed = replace(self, file=self.file.with_section(entry.type, entry.name, options))
         else:
             changed = replace(
@@ -150,7 +154,7 @@ class Configuration:
                 continue
             origin: Origin = "user-created"
             if (known := BUILT_IN.get(section.id)) is not None and known.type == section.type:
-                same = dict(known.section.options) == dict(section.options)
+                same = _values(known.section) == _values(section)
                 origin = "builtin" if same else "modified-builtin"
             found[section.id] = Entry(section, private.get((section.type, section.id)), origin)
         return {**{name: entry for name, entry in BUILT_IN.items() if name not in found}, **found}

@@ -83,6 +83,12 @@ def test_built_in_entries_exist_without_a_file() -> None:
     )
 
 
+def test_a_second_value_modifies_a_built_in_entry() -> None:
+    found = Configuration.parse("")
+    changed = found.changed(found.matchers["default-matcher"], {"target": ("mail-to-root", "relay")})
+    assert changed.matchers["default-matcher"].origin == "modified-builtin"
+
+
 def test_an_edit_changes_its_own_lines_and_secrets() -> None:
     found = Configuration.parse(TEXT, PRIVATE)
     changed = found.changed(found.targets["relay"], {"mailto": ("a@x.org", "b@x.org")}, secrets=("new",))
