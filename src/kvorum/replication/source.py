@@ -14,7 +14,7 @@ import msgspec
 
 from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.config import Disk as GuestDisk
-from kvorum.guests.errors import GuestError
+from kvorum.guests.errors import GuestError, GuestLocked
 from kvorum.guests.point_in_time import (
     Extent,
     PointDisk,
@@ -23,7 +23,7 @@ from kvorum.guests.point_in_time import (
 )
 from kvorum.interface import Peers, TaskLog
 from kvorum.replication.copying import Pace, copy
-from kvorum.replication.failover import identity, uuid_of
+from kvorum.replication.failover import LOCK, identity, uuid_of
 from kvorum.replication.jobs import Job
 from kvorum.replication.remote import Connections
 from kvorum.replication.replica import Send, how
@@ -73,7 +73,8 @@ class Sender:
     async def run(self, job: Job, log: TaskLog, *, beside: str = "") -> Sent:
         """Make a restore point on the job's target. Raises ``KvorumError``; the guest keeps running.
 
-        The restore point with the id ``beside`` is kept even if it would expire.
+        The restore point with the id ``beside`` is kept even if it would expire. While the guest is locked
+        for a rollback, only the rollback's own run is made, which is the one with ``beside``.
         """
         config = self._manager.registry.config(job.vmid)
         disks = replicated(config, self._storages)
@@ -83,6 +84,11 @@ class Sender:
                 "replicate=0"
             )
         base = self._sent.pop((job.id, job.target), "") or await self._newest(job)
+        if not beside and self._manager.registry.lock(job.vmid) == LOCK:
+            raise GuestLocked(
+                f"VM {job.vmid} is locked (rollback), so its disks may be only partly restored; the job "
+                "runs again when the rollback is complete"
+            )
         with contextlib.ExitStack() as left:
             async with self._points.take(
                 job.vmid, f"replication to {job.target}", log,

@@ -188,3 +188,22 @@ async def test_a_new_guest_runs_from_a_restore_point_while_replication_goes_on(
     await replication.run()
     assert len(replication.replica().points) == 1
     await target.manager.stop(900)
+
+
+async def test_half_written_disks_replace_no_restore_point(
+    replication: Replication, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def failing(*_: object) -> int:
+        raise KvorumError("the connection has ended")
+
+    await replication.world.shared.write("replication.cfg", "local: 100-0\n\ttarget n2\n")
+    first = await replication.run()
+    with monkeypatch.context() as patched, pytest.raises(KvorumError, match="VM 100 stays locked"):
+        patched.setattr("kvorum.replication.rollback.copy", failing)
+        await go_back(replication, first.id)
+    points = replication.replica().points
+    with pytest.raises(KvorumError, match=r"VM 100 is locked \(rollback\)"):
+        await replication.run()
+    assert replication.replica().points == points
+    await go_back(replication, first.id)
+    assert replication.source.manager.registry.lock(100) == ""
