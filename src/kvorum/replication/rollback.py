@@ -43,6 +43,11 @@ class Rollback:
         """Raise ``KvorumError`` if the guest can't be rolled back now. Changes nothing."""
         self._manager.check_quorum()
         config = self._manager.registry.config(vmid)
+        if config.template:
+            raise ReplicationError(
+                f"VM {vmid} is a template and can't be rolled back; make a new VM from the restore point "
+                "with 'pvesr clone'"
+            )
         waits = tree.unsettled(config) or failover.pending(self._manager.store, vmid)
         if config.lock != LOCK or waits:
             self._manager.check_unlocked(config)
