@@ -23,7 +23,7 @@ from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
 from kvorum.replication import failover
 from kvorum.replication.failover import Failover
-from kvorum.replication.replica import Point, Replica
+from kvorum.replication.replica import Point, Replica, same_guest
 from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.target import Receiver
 from kvorum.storage import Storages, convert, make_last
@@ -63,6 +63,11 @@ async def take_over(
             return disk.volume is not None and not storages.config().get(disk.volume.storage).shared
 
         before = GuestConfig.parse(vmid, file.text, file.path)
+        if not same_guest(replica, failover.Needs(failover.identity(before), {}, failover.uuid_of(before))):
+            raise ReplicationError(
+                f"the replica of job {job} is of another VM that had the id {vmid}, or the VM's SMBIOS UUID "
+                f"has changed; to use it anyway, make a new VM from it: pvesr clone {job} NEWID"
+            )
         after, lines = taken_over(before, replica, point, local)
         after = after.edit(failover.gone_back(store, after))
         for line in lines:

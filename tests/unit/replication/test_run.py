@@ -273,3 +273,14 @@ async def test_a_copy_has_all_data_in_order_and_no_more(replication: Replication
     assert newest is not None
     target = replication.world.nodes["n2"].storages.get("local").path(VolumeId.parse(newest.disks["scsi0"]))
     assert subprocess.run(["qemu-img", "compare", kind.path(volume), target], check=False).returncode == 0
+
+
+async def test_a_takeover_refuses_the_replica_of_an_earlier_guest_with_that_id(
+    replication: Replication,
+) -> None:
+    await replication.run()
+    registry, other = replication.source.manager.registry, str(uuid.uuid4())
+    await registry.edit(100, {"smbios1": f"uuid={other}", "vmgenid": other}, who="root@pam")
+    with pytest.raises(KvorumError, match="another VM that had the id 100"):
+        await replication.take_over()
+    assert registry.exists(100)
