@@ -17,6 +17,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestManager, config_path, owners
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_cloudinit
+from kvorum.guests.hibernate.state import awake
 from kvorum.guests.snapshots import tree
 from kvorum.guests.volumes.references import replaced
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
@@ -62,7 +63,7 @@ async def take_over(
         def local(disk: Disk) -> bool:
             return disk.volume is not None and not storages.config().get(disk.volume.storage).shared
 
-        before = GuestConfig.parse(vmid, file.text, file.path)
+        before = awake(GuestConfig.parse(vmid, file.text, file.path))
         if not same_guest(replica, failover.Needs(failover.identity(before), {}, failover.uuid_of(before))):
             raise ReplicationError(
                 f"the replica of job {job} is of another VM that had the id {vmid}, or the VM's SMBIOS UUID "

@@ -284,3 +284,11 @@ async def test_a_takeover_refuses_the_replica_of_an_earlier_guest_with_that_id(
     with pytest.raises(KvorumError, match="another VM that had the id 100"):
         await replication.take_over()
     assert registry.exists(100)
+
+
+async def test_a_takeover_forgets_the_saved_memory_on_the_lost_node(replication: Replication) -> None:
+    await replication.run()
+    hibernated = {"lock": "suspended", "vmstate": "local:100/vm-100-state-suspend.raw"}
+    await replication.source.manager.registry.edit(100, hibernated, who="root@pam")
+    await replication.take_over()
+    assert not hibernated.keys() & replication.world.nodes["n2"].manager.registry.config(100).settings.keys()
