@@ -186,7 +186,7 @@ class LastStates(Keeper):
             if disks := {key: disk for key, disk in own.items() if disk.volume == volume}:
                 guest = self._manager.running(state.vmid)
                 await Disks(self._storages, state.vmid, guest).delete(disks, state.snapshot, log)
-            elif replica is not None and name in replica.made:
+            elif (file is not None and name in file.text) or (replica is not None and name in replica.made):
                 await self._storages.of(volume).delete_snapshot(volume, state.snapshot)
             else:
                 await self._storages.of(volume).free(volume)

@@ -30,7 +30,7 @@ from kvorum.replication.replicas import Replicas
 from kvorum.replication.source import Sender
 from kvorum.replication.storages import StorageVolumes
 from kvorum.replication.target import Receiver
-from kvorum.store import VALUE_BYTES, Expect, MakeDirectory, Member, Membership
+from kvorum.store import VALUE_BYTES, Delete, Expect, MakeDirectory, Member, Membership
 from kvorum.store.memory import MemoryStore
 
 NEEDS = Needs("a", {"scsi0": "local:100/vm-100-disk-0.qcow2"})
@@ -269,4 +269,23 @@ async def test_the_way_back_sends_the_difference_and_keeps_the_last_state(lost: 
     await back.states.remove(100, lost.replication.log)
     assert not path.exists() and await back.states.found() == []
     await back.sender.close()
+    await back.receiver.close()
+
+
+async def test_removing_a_last_state_keeps_a_disk_that_the_guest_has_detached(lost: LostNode) -> None:
+    await lost.replication.run()
+    await lost.copies()
+    await lost.take_over()
+    await lost.settle()
+    back = WayBack(lost)
+    await back.run()
+    await back.sender.close()
+    [kept] = await back.states.found()
+    # The guest has migrated back to these volumes, and one of them is now unused.
+    await lost.node.store.transact([Delete(config_path("n2", 100))], who="root@pam")
+    await lost.node.store.write(config_path("n1", 100), f"unused0: {kept.volume}\n")
+    await back.receiver.remove("100-0")
+    await back.states.remove(100, lost.replication.log)
+    volume = VolumeId.parse(kept.volume)
+    assert await lost.replication.source.storages.of(volume).snapshots(volume) == frozenset()
     await back.receiver.close()
