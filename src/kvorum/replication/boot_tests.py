@@ -126,12 +126,22 @@ class BootTests:
         if results:
             kept = [each for id, each in results.items() if id in {job.id for job in here}]
             await store.publish(KEY, msgspec.json.encode(kept), TTL_S)
-        wanted = due(here, results, now)
-        free = self._under_way is None or self._under_way.done()
-        if wanted is not None and free and not await self.lacking(wanted.id):
-            self._under_way = asyncio.create_task(
-                self._test_quietly(wanted.id), name=f"boot test {wanted.id}"
-            )
+        if self._under_way is not None and not self._under_way.done():
+            return
+        while (wanted := due(here, results, now)) is not None:
+            if await self._can_test(wanted.id):
+                self._under_way = asyncio.create_task(
+                    self._test_quietly(wanted.id), name=f"boot test {wanted.id}"
+                )
+                return
+            here.remove(wanted)  # it must not hold up the other jobs' tests
+
+    async def _can_test(self, job: str) -> bool:
+        try:
+            return not await self.lacking(job)
+        except KvorumError as error:
+            log.warning("boot test of a replica: %s", error)
+            return False
 
     async def _test_quietly(self, job: str) -> None:
         try:

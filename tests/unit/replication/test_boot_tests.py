@@ -98,3 +98,32 @@ async def test_a_replica_is_started_and_its_test_vm_removed(
     assert seen[0][0].startswith("replica-test-") and seen[0][1] == {}
     assert node.manager.registry.vmids() == [] and not node.manager.all_running()
     assert len(list(replication.world.root.glob("local/images/9*/*"))) == 0
+
+
+@pytest.mark.parametrize("reason", ["no restore point", "no memory"])
+async def test_a_replica_that_cant_be_tested_holds_up_no_other(
+    replication: Replication, monkeypatch: pytest.MonkeyPatch, reason: str
+) -> None:
+    async def lacking(job: str) -> str:
+        if job == "100-0" and reason == "no restore point":
+            raise KvorumError(reason)
+        return reason if job == "100-0" else ""
+
+    async def test(job: str, said: object) -> None:
+        tested.append(job)
+
+    tested: list[str] = []
+    node, ids = replication.world.nodes["n2"], ("100-0", "101-0")
+    tests = BootTests(
+        node.manager, node.storages, node.unfinished, replication.replicas, node.paths.state / "tests"
+    )
+    monkeypatch.setattr(tests, "lacking", lacking)
+    monkeypatch.setattr(tests, "test", test)
+    text = "\n".join(f"local: {id}\n\ttarget n2\n\tboot-test hourly\n" for id in ids)
+    await replication.world.shared.write("replication.cfg", text)
+    for id in ids:
+        tests._write(Result(job=id, since=HOUR))
+    await tests._look()
+    assert tests._under_way is not None
+    await tests._under_way
+    assert tested == ["101-0"]
