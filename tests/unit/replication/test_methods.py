@@ -271,3 +271,19 @@ async def test_a_replicated_guest_goes_with_its_jobs_only(ctx: Context) -> None:
     await requirements.forget(100, "root@pam")
     assert "remove_job full" in text(ctx)
     requirements.check_destroy(100, purge=False)
+
+
+async def test_the_first_job_replaces_no_file_that_was_written_meanwhile(
+    ctx: Context, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    transact, other = ctx.store.transact, "local: 101-0\n\ttarget n2\n"
+
+    async def late(*arguments: object, **values: object) -> object:
+        monkeypatch.setattr(ctx.store, "transact", transact)
+        await ctx.store.write(FILE, other)
+        return await transact(*arguments, **values)  # type: ignore[arg-type]
+
+    monkeypatch.setattr(ctx.store, "transact", late)
+    with pytest.raises(Conflict):
+        await jobs.create(ctx, CreateParameters(id="100-0", target="n2"))
+    assert text(ctx) == other

@@ -256,6 +256,6 @@ def _check_disks(ctx: Context, vmid: int, home: str, target: str) -> None:
 
 async def _write(store: Store, edit: Callable[[str], str], who: str, digest: str) -> None:
     file = store.read(FILE)
-    expect = expect_digest(file, FILE, digest) if digest else Expect.of(file) if file else None
+    expect = expect_digest(file, FILE, digest) if digest else Expect.as_read(FILE, file)
     text = edit(file.text if file else "")
-    await store.transact([Write(FILE, text.encode())], [expect] if expect else [], who=who)
+    await store.transact([Write(FILE, text.encode())], [expect], who=who)
