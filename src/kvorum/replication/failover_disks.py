@@ -147,7 +147,7 @@ class Failovers:
         if "tpmstate0" not in point.disks:  # a TPM's state may be copied to a new volume without snapshots
             after = with_earlier_points(after, replica, point, local)
         for volume in point.disks.values():
-            await replicas.put_back(volume, point)
+            await replicas.put_back(replica, volume, point)
         async with self._unfinished.operation(vmid, "start from replica", log=said) as under_way:
             state = after.disks.get("tpmstate0")
             if state is not None and state.volume is not None and state.volume.storage not in shared:

@@ -264,8 +264,11 @@ class Replicas:
         self._tidied.discard(job)
         await self._write(msgspec.structs.replace(now, volumes=kept))
 
-    async def put_back(self, volume: str, point: core.Point) -> None:
+    async def put_back(self, replica: Replica, volume: str, point: core.Point) -> None:
         """Roll a volume back to a restore point. Raises ``KvorumError``."""
+        # An interrupted run may have left a newer snapshot, and ZFS rolls back only to the newest one.
+        for name in core.surplus(replica, volume, await self._volumes.snapshots(volume)):
+            await self._volumes.delete_snapshot(volume, name)
         await self._volumes.roll_back(volume, point.snapshot)
 
     async def forget_sizes(self, job: str) -> None:

@@ -74,7 +74,7 @@ async def take_over(
         for line in lines:
             log.warn(line)
         for volume in point.disks.values():
-            await receiver.replicas.put_back(volume, point)
+            await receiver.replicas.put_back(replica, volume, point)
         async with unfinished.operation(vmid, "take over from replica", log=log) as under_way:
             state = after.disks.get("tpmstate0")
             if state is not None and state.volume is not None and local(state):

@@ -153,7 +153,7 @@ class Receiver:
         """
         async with self.alone(job):
             await self._check_replica(job)
-            _, found = await asyncio.to_thread(self.replicas.point, job, point)
+            replica, found = await asyncio.to_thread(self.replicas.point, job, point)
             stack = self._serving[job] = contextlib.AsyncExitStack()
             stack.enter_context(self.replicas.holding(job, found.id))
             nodes = {}
@@ -163,7 +163,7 @@ class Receiver:
                 reading = self._storages.of(volume).reading(volume, found.snapshot)
                 source = await stack.enter_async_context(reading)
                 if source.snapshot:  # the NBD server can't export an internal snapshot, so roll back to it
-                    await self.replicas.put_back(name, found)
+                    await self.replicas.put_back(replica, name, found)
                 nodes[key] = storage_daemon.node(source)
             await serve_here(stack, self._run / f"{job}.nbd", nodes)
             return await serve(stack, self._address(), nodes, tls=self._tls(job))

@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import fake_zfs
 import guests_world
 import psutil
 import pytest
@@ -25,6 +26,7 @@ from kvorum.replication import remote, target
 from kvorum.replication.copying import Pace
 from kvorum.replication.source import differing
 from kvorum.replication.target import DIGEST_BYTES, Request
+from kvorum.storage import zfspool
 
 
 @pytest.fixture
@@ -292,3 +294,18 @@ async def test_a_takeover_forgets_the_saved_memory_on_the_lost_node(replication:
     await replication.source.manager.registry.edit(100, hibernated, who="root@pam")
     await replication.take_over()
     assert not hibernated.keys() & replication.world.nodes["n2"].manager.registry.config(100).settings.keys()
+
+
+async def test_a_takeover_on_zfs_gets_past_the_snapshot_of_an_interrupted_run(
+    replication: Replication, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pools, store = fake_zfs.install(tmp_path / "zfs", monkeypatch, "tank"), replication.world.shared
+    monkeypatch.setattr(zfspool, "KERNEL", tmp_path / "none")
+    await store.write("storage.cfg", f"zfspool: tank\n\tpool tank\n\tmountpoint {pools}/tank\n")
+    kind = replication.source.storages.get("tank")
+    await store.write("nodes/n1/qemu-server/100.conf", f"scsi0: {await kind.allocate(100, MIB)}\n")
+    await replication.run()
+    volume = VolumeId.parse(replication.replica().volumes["scsi0"][0])
+    await kind.snapshot(volume, "replica-0123456789abcdef")  # its record was never written
+    await replication.take_over()
+    assert replication.world.nodes["n2"].manager.registry.config(100).disks["scsi0"].volume == volume
