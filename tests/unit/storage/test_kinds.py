@@ -23,6 +23,7 @@ from kvorum.storage import StorageConfig, StorageEntry, StorageError, StorageKin
 from kvorum.storage.kinds import KINDS
 from kvorum.storage.network import client, worker
 from kvorum.storage.network.mounts import Mounts
+from kvorum.storage.network.nfs import NfsStorage
 
 pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
 
@@ -422,3 +423,14 @@ async def test_a_clone_is_linked_to_a_snapshot_if_the_kind_supports_it(
         assert holds(kind, clone, 1)
         with pytest.raises(StorageError, match="no snapshot 'two'"):
             await kind.clone(volume, "two", 101)
+
+
+async def test_two_exports_of_one_file_system_both_get_their_folders(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Their mounts have the same device number."""
+    mounts = mounted_here(tmp_path, monkeypatch)
+    for name in ("s1", "s2"):
+        options = {"server": "nas", "export": f"/{name}", "path": str(tmp_path / name), "content": "iso"}
+        await NfsStorage(StorageEntry("nfs", name, options), mounts).activate()
+        assert (tmp_path / name / "template/iso").is_dir()

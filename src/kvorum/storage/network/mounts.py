@@ -116,7 +116,7 @@ class Mounts:
         self._locks: dict[str, threading.Lock] = {}
         self._trouble: dict[str, _Trouble] = {}
         self.prepared: set[tuple[object, ...]] = set()
-        """The mounts whose content folders were already created, by device number and content types."""
+        """The mounts whose content folders were already created, with device number and content types."""
 
     def ask(self, mount: Mount) -> Answer:
         """Returns the state of a mounted directory, after mounting it if necessary.
