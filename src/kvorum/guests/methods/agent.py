@@ -76,9 +76,9 @@ class RunParameters(GuestPath):
         default=30,
         ge=0,
         le=3600,
-        description="How long to wait for the end of the program, in seconds. 0: no limit.",
+        description="How long to wait for the program to exit, in seconds. 0: no limit.",
     )
-    synchronous: Boolean = Field(True, description="Wait for the end of the program, and return its output.")
+    synchronous: Boolean = Field(True, description="Wait for the program to exit, and return its output.")
 
 
 class PidParameters(GuestPath):
@@ -106,7 +106,7 @@ class PasswordParameters(GuestPath):
         json_schema_extra={"ask": "Enter new password: ", "ask_again": "Retype new password: "},
         description="The new password.",
     )
-    crypted: Boolean = Field(False, description="Set this if the password is a hash.")
+    crypted: Boolean = Field(False, description="Whether the password is already hashed.")
 
 
 async def _ask(

@@ -20,10 +20,10 @@ from kvorum.storage import Appliance, Storages, machine_settings, read_appliance
 
 class OvfParameters(GuestPath):
     manifest: str = Field(
-        description="Path to the OVF file, or to an OVA, or its volume, such as local:import/NAME.ova."
+        description="The OVF or OVA file: an absolute path, or a volume such as local:import/NAME.ova."
     )
-    storage: StorageName = Field(description="Target storage ID.")
-    format: Literal["raw", "qcow2", "vmdk"] | None = Field(None, description="Target format.")
+    storage: StorageName = Field(description="The storage for the new disks.")
+    format: Literal["raw", "qcow2", "vmdk"] | None = Field(None, description="The format of the new disks.")
     dryrun: Boolean = Field(False, description="Only print the configuration of the guest.")
 
 

@@ -53,7 +53,7 @@ class SelectedGuests(Parameters):
         alias="max-workers",
         ge=1,
         le=64,
-        description="The number of guests to work on at the same time.",
+        description="The maximum number of guests to process in parallel. Default: 4; for migrations 1.",
     )
 
 
@@ -79,7 +79,9 @@ class StartAll(_OfNode):
 
 class StopAll(_OfNode):
     force_stop: Boolean = Field(
-        True, alias="force-stop", description="Stop guests that don't shut down in time."
+        True,
+        alias="force-stop",
+        description="Stop guests that don't shut down in time. HA-managed guests are always stopped then.",
     )
     timeout: int = Field(
         SHUTDOWN_TIMEOUT_S, ge=0, le=7200, description="The number of seconds that a guest has to shut down."

@@ -52,33 +52,46 @@ class CloneParameters(GuestPath):
     name: str | None = Field(None, description="Set a name for the new VM.")
     description: str | None = Field(None, max_length=8 << 10, description="Description for the new VM.")
     pool: str | None = Field(None, description="Add the new VM to the specified pool.")
-    snapname: str | None = Field(None, max_length=40, description="The name of the snapshot.")
-    storage: StorageName | None = Field(None, description="Target storage for full clone.")
+    snapname: str | None = Field(
+        None, max_length=40, description="Clone this snapshot instead of the VM's current state."
+    )
+    storage: StorageName | None = Field(None, description="The storage for the disks of a full clone.")
     format: Literal["raw", "qcow2", "vmdk"] | None = Field(
-        None, description="Target format for file storage. Only valid for full clone."
+        None, description="The format of the disks of a full clone."
     )
     full: Boolean | None = Field(
         None,
-        description="Create a full copy of all disks. This is always done when you clone a normal VM. For VM "
-        "templates, we try to create a linked clone by default.",
+        description=(
+            "Copy all disks (1), or create a linked clone (0). Default: a linked clone of a template, and a "
+            "full clone of any other VM."
+        ),
     )
     target: NodeName | None = Field(
-        None, description="Target node. Only allowed if the original VM is on shared storage."
+        None, description="The node for the clone. Another node requires the clone's disks on shared storage."
     )
-    bwlimit: int | None = Field(None, ge=0, description="Override I/O bandwidth limit (in KiB/s).")
+    bwlimit: int | None = Field(
+        None,
+        ge=0,
+        description=(
+            "I/O bandwidth limit in KiB/s, instead of the configured one. 0: no limit. Only privileged users "
+            "can exceed the configured limit."
+        ),
+    )
 
 
 class TemplateParameters(GuestPath):
     disk: str | None = Field(
         None,
         pattern=r"^((ide|sata|scsi|virtio)\d+|efidisk0|tpmstate0)$",
-        description="If you want to convert only 1 disk to base image.",
+        description="Only convert this disk to a base image.",
     )
 
 
 class FeatureParameters(GuestPath):
     feature: Literal["snapshot", "clone", "copy"] = Field(description="Feature to check.")
-    snapname: str | None = Field(None, max_length=40, description="The name of the snapshot.")
+    snapname: str | None = Field(
+        None, max_length=40, description="Check this snapshot instead of the VM's current state."
+    )
 
 
 @method("POST", f"{_BASE}/clone", permission=_MAY_CLONE, where=Where.NODE, protected=True, task=True,

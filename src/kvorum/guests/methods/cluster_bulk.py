@@ -67,7 +67,9 @@ class BulkStart(_Bulk):
 
 class BulkShutdown(_Bulk):
     force_stop: Boolean = Field(
-        True, alias="force-stop", description="Stop guests that don't shut down in time."
+        True,
+        alias="force-stop",
+        description="Stop guests that don't shut down in time. HA-managed guests are always stopped then.",
     )
     timeout: int = Field(
         180, ge=0, le=7200, description="The number of seconds that a guest has to shut down."
@@ -75,13 +77,19 @@ class BulkShutdown(_Bulk):
 
 
 class BulkSuspend(_Bulk):
-    to_disk: Boolean = Field(False, alias="to-disk", description="Save the memory on disk.")
-    statestorage: StorageName | None = Field(None, description="The storage for the memory, with 'to-disk'.")
+    to_disk: Boolean = Field(
+        False, alias="to-disk", description="Hibernate the guests: save their memory to disk and stop QEMU."
+    )
+    statestorage: StorageName | None = Field(
+        None, description="The storage for the saved memory. Only with 'to-disk'."
+    )
 
 
 class BulkMigrate(_Bulk):
     target: NodeName = Field(description="Target node.")
-    online: Boolean = Field(False, description="Migrate running guests without an interruption.")
+    online: Boolean = Field(
+        False, description="Use live migration. Without this, running guests are not migrated."
+    )
     with_local_disks: Boolean = Field(
         False, alias="with-local-disks", description="Also migrate disks on local storages."
     )

@@ -62,7 +62,7 @@ _CONFIG = Privilege(
 
 
 class ReadParameters(GuestPath):
-    current: Boolean = Field(False, description="Show the present values without pending changes.")
+    current: Boolean = Field(False, description="Show the current values, without pending changes.")
     snapshot: str | None = Field(None, description="Show the configuration of this snapshot.")
 
 
@@ -73,7 +73,8 @@ class ShowCommandParameters(GuestPath):
 
 class DestroyParameters(GuestPath):
     purge: Boolean = Field(
-        False, description="Also remove the VM from HA, and its replication and backup jobs."
+        False,
+        description="Also remove the VM's HA resource and replication jobs. Backup jobs are not changed.",
     )
     destroy_unreferenced_disks: Boolean = Field(
         False,

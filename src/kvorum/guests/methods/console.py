@@ -43,7 +43,7 @@ class DisplayParameters(GuestPath):
     generate_password: Boolean = Field(
         default=False,
         alias="generate-password",
-        description="Create a password for the console. By default, its ticket is the password.",
+        description="Generate a VNC password. By default, the console's ticket is the password.",
     )
 
 

@@ -59,7 +59,9 @@ class ResizeParameters(GuestPath):
         pattern=r"^\+?\d+(\.\d+)?[KMGT]?$",
         description="The new size, such as 32G, or the additional size, such as +10G.",
     )
-    digest: str | None = Field(None, description="Refuse the change if the configuration has another SHA-1.")
+    digest: str | None = Field(
+        None, description="Refuse the change if the configuration no longer has this SHA-1 digest."
+    )
     skiplock: SkipLock = False
 
 
@@ -68,32 +70,54 @@ class ImportParameters(GuestPath):
     storage: StorageName = Field(description="The storage for the new disk.")
     format: str | None = Field(None, description="The format of the new disk.")
     target_disk: str | None = Field(
-        None, alias="target-disk", description="The drive for the disk, such as scsi1."
+        None,
+        alias="target-disk",
+        description="Attach the disk as this drive, such as scsi1. Default: add it as an unused disk.",
     )
     target_disk_too: str | None = Field(
-        None, alias="target_disk", description="Another name for this option."
+        None, alias="target_disk", description="Another name for 'target-disk'."
     )
-    bwlimit: int | None = Field(None, ge=0, description="Override I/O bandwidth limit (in KiB/s).")
+    bwlimit: int | None = Field(
+        None,
+        ge=0,
+        description=(
+            "I/O bandwidth limit in KiB/s, instead of the configured one. 0: no limit. Only privileged users "
+            "can exceed the configured limit."
+        ),
+    )
 
 
 class MoveParameters(GuestPath):
     disk: str = Field(description="The disk you want to move.")
     storage: StorageName | None = Field(None, description="Target storage.")
-    format: Literal["raw", "qcow2", "vmdk"] | None = Field(None, description="Target Format.")
-    delete: Boolean = Field(False, description="Delete the original disk after successful copy.")
-    digest: str | None = Field(
-        None, max_length=40, description="Refuse the change if the configuration has another SHA-1."
+    format: Literal["raw", "qcow2", "vmdk"] | None = Field(
+        None, description="The format of the disk on the target storage."
     )
-    bwlimit: int | None = Field(None, ge=0, description="I/O bandwidth limit (in KiB/s). 0: no limit.")
+    delete: Boolean = Field(False, description="Delete the original disk after it was copied.")
+    digest: str | None = Field(
+        None,
+        max_length=40,
+        description="Refuse the change if the configuration no longer has this SHA-1 digest.",
+    )
+    bwlimit: int | None = Field(
+        None,
+        ge=0,
+        description=(
+            "I/O bandwidth limit in KiB/s, instead of the configured one. 0: no limit. Only privileged users "
+            "can exceed the configured limit."
+        ),
+    )
     target_vmid: Vmid | None = Field(None, alias="target-vmid", description="Reassign the disk to this VM.")
     target_disk: str | None = Field(
-        None, alias="target-disk", description="The drive at the other VM. Default: the same as here."
+        None,
+        alias="target-disk",
+        description="The disk's drive in the target VM, such as scsi1. Default: the same as 'disk'.",
     )
     target_digest: str | None = Field(
         None,
         alias="target-digest",
         max_length=40,
-        description="Refuse the change if the configuration of the other VM has another SHA-1.",
+        description="Refuse the change if the target VM's configuration no longer has this SHA-1 digest.",
     )
 
 

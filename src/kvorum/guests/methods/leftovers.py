@@ -36,7 +36,9 @@ class CleanupParameters(LeftoversParameters):
     )
     last_state: Vmid | None = Field(
         None, alias="last-state",
-        description="Only remove the last state of this VM's disks from before this node failed.",
+        description=(
+            "Only remove the snapshots that preserve this VM's disks as they were when this node failed."
+        ),
     )  # fmt: skip
 
 

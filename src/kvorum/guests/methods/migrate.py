@@ -42,7 +42,9 @@ _MIGRATE = Privilege("/vms/{vmid}", "VM.Migrate")
 
 
 class PreconditionParameters(GuestPath):
-    target: NodeName | None = Field(None, description="The target node.")
+    target: NodeName | None = Field(
+        None, description="Has no effect: the result covers all other nodes that are online."
+    )
 
 
 class MigrateParameters(GuestPath):
@@ -51,24 +53,36 @@ class MigrateParameters(GuestPath):
     with_local_disks: Boolean = Field(
         default=False,
         alias="with-local-disks",
-        description="Also copy disks on local storages while the VM runs.",
+        description="Allow live migration of a VM with local disks, which are then copied.",
     )
     targetstorage: str | None = Field(
         None,
-        description="The storage for the disks on the target, or pairs SOURCE:TARGET, separated by commas.",
+        description=(
+            "The storage for local disks on the target node, or a mapping of storages as SOURCE:TARGET "
+            "pairs, separated by commas. Ignored for HA-managed VMs."
+        ),
     )
     bwlimit: int | None = Field(
-        default=None, ge=0, description="I/O bandwidth limit (in KiB/s). 0: no limit."
+        default=None,
+        ge=0,
+        description=(
+            "I/O bandwidth limit in KiB/s, instead of the configured one. 0: no limit. Only privileged users "
+            "can exceed the configured limit. Ignored for HA-managed VMs."
+        ),
     )
     force: Boolean = Field(False, description="Has no effect.")
     migration_network: str | None = Field(
         None,
-        description="The network (CIDR) for memory and disks. Default: the network in the cluster's options.",
+        description=(
+            "The network (CIDR) over which memory and disks are sent. Default: the network in the cluster's "
+            "option 'migration'. Ignored for HA-managed VMs."
+        ),
     )
     migration_type: Literal["secure", "insecure"] | None = Field(
         None,
         description=(
-            "'insecure' sends the memory without encryption, which is faster. Only for private networks."
+            "'insecure' sends the memory without encryption, which is faster. Use it only on private "
+            "networks. Ignored for HA-managed VMs."
         ),
     )
     with_conntrack_state: Boolean = Field(

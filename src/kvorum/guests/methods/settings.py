@@ -40,9 +40,16 @@ class CreateBase(_WithSettings):
     unique: Boolean = Field(
         False, description="Give the network cards new MAC addresses. Only with 'archive'."
     )
-    bwlimit: int | None = Field(None, ge=0, description="Override I/O bandwidth limit (in KiB/s).")
+    bwlimit: int | None = Field(
+        None,
+        ge=0,
+        description=(
+            "I/O bandwidth limit in KiB/s, instead of the configured one. 0: no limit. Only privileged users "
+            "can exceed the configured limit."
+        ),
+    )
     archive: str | None = Field(
-        None, description="The backup to create the VM from: a volume. Root may also use the path of a file."
+        None, description="The volume id of the backup to restore. Root may also use the path of a file."
     )
     force: Boolean = Field(False, description="Overwrite an existing VM. Only with 'archive'.")
     live_restore: Boolean = Field(False, alias="live-restore", description=LIVE_RESTORE)
@@ -56,7 +63,9 @@ class ConfigBase(_WithSettings, GuestPath):
 
     delete: str | None = Field(None, description="Settings to remove, separated by commas.")
     revert: str | None = Field(None, description="Pending changes to revert, separated by commas.")
-    digest: str | None = Field(None, description="Refuse the change if the configuration has another SHA-1.")
+    digest: str | None = Field(
+        None, description="Refuse the change if the configuration no longer has this SHA-1 digest."
+    )
     skiplock: SkipLock = False
     force: Boolean = Field(
         False, description="Delete the volumes of removed disks instead of keeping them as unused disks."

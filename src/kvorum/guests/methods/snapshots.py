@@ -35,24 +35,31 @@ class SnapshotPath(GuestPath):
 
 class TakeParameters(SnapshotPath):
     description: str | None = Field(
-        None, max_length=_NOTES_BYTES, description="A textual description or comment."
+        None, max_length=_NOTES_BYTES, description="A description of the snapshot."
     )
-    vmstate: Boolean = Field(False, description="Save the vmstate (the memory of a running guest).")
+    vmstate: Boolean = Field(False, description="Also save the memory of a running VM.")
 
 
 class RollbackParameters(SnapshotPath):
-    start: Boolean = Field(False, description="Whether the VM should get started after rolling back.")
+    start: Boolean = Field(
+        False,
+        description=(
+            "Start the VM after the rollback. If the snapshot includes memory, the VM runs afterwards in any "
+            "case."
+        ),
+    )
 
 
 class DeleteParameters(SnapshotPath):
     force: Boolean = Field(
-        False, description="For removal from config file, even if removing disk snapshots fails."
+        False,
+        description="Remove the snapshot from the configuration even if a disk's snapshot can't be deleted.",
     )
 
 
 class DescribeParameters(SnapshotPath):
     description: str | None = Field(
-        None, max_length=_NOTES_BYTES, description="A textual description or comment."
+        None, max_length=_NOTES_BYTES, description="A description of the snapshot."
     )
 
 

@@ -33,8 +33,10 @@ class SpiceParameters(GuestPath):
         default=None,
         max_length=255,
         pattern=r"^[A-Za-z0-9.:_\[\]-]+$",
-        description="The name or address of the node whose proxy the client uses. Default: the "
-        "guest's own if not given.",
+        description=(
+            "The name or address of the node whose SPICE proxy the client connects to. Default: the VM's "
+            "node."
+        ),
     )
 
 

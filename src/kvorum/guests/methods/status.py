@@ -40,7 +40,7 @@ _AUDIT = Privilege("/vms/{vmid}", "VM.Audit")
 _POWER = Privilege("/vms/{vmid}", "VM.PowerMgmt")
 _BASE = "/nodes/{node}/qemu/{vmid}"
 _WITHOUT_QUORUM = (
-    "Also while the cluster has no quorum. Only root can use this, by a command on the node itself."
+    "Proceed even if the cluster has no quorum. Only for root, on the command line of the VM's node."
 )
 
 
@@ -50,7 +50,9 @@ class ListParameters(Parameters):
 
 
 _BETWEEN_NODES = refused("only nodes of Proxmox VE use this; run 'qm migrate' to move a VM")
-_BetweenNodes = Annotated[str | None, _BETWEEN_NODES, Field(description="Only for nodes of Proxmox VE.")]
+_BetweenNodes = Annotated[
+    str | None, _BETWEEN_NODES, Field(description="Not supported: only nodes of Proxmox VE use this.")
+]
 
 
 class StartParameters(GuestPath):
@@ -69,7 +71,9 @@ class StartParameters(GuestPath):
     stateuri: _BetweenNodes = None
     targetstorage: _BetweenNodes = None
     with_conntrack_state: Annotated[Boolean, _BETWEEN_NODES] = Field(
-        default=False, alias="with-conntrack-state", description="Only for nodes of Proxmox VE."
+        default=False,
+        alias="with-conntrack-state",
+        description="Not supported: only nodes of Proxmox VE use this.",
     )
 
 
@@ -85,9 +89,14 @@ class StopParameters(GuestPath):
 class ShutdownParameters(GuestPath):
     skiplock: SkipLock = False
     timeout: int | None = Field(
-        default=None, ge=0, description="How long to wait for the shutdown, in seconds. Default: 60."
+        default=None,
+        ge=0,
+        description="How long to wait for the shutdown, in seconds. Default: 60; for HA-managed VMs 180.",
     )
-    forceStop: Boolean = Field(False, description="Stop the VM if it does not shut down in time.")
+    forceStop: Boolean = Field(
+        False,
+        description="Stop the VM if it does not shut down in time. An HA-managed VM is always stopped then.",
+    )
     keepActive: Boolean = Field(False, description="Has no effect.")
     without_quorum: Boolean = Field(default=False, alias="without-quorum", description=_WITHOUT_QUORUM)
 
@@ -104,9 +113,11 @@ class ResetParameters(GuestPath):
 
 class SuspendParameters(GuestPath):
     skiplock: SkipLock = False
-    todisk: Boolean = Field(default=False, description="Save the memory on disk and stop QEMU.")
+    todisk: Boolean = Field(
+        default=False, description="Hibernate the VM: save its memory to disk and stop QEMU."
+    )
     statestorage: StorageName | None = Field(
-        default=None, description="The storage for the memory, with 'todisk'."
+        default=None, description="The storage for the saved memory. Only with 'todisk'."
     )
 
 
