@@ -13,7 +13,9 @@ from kvorum.node.methods.models import AUDIT, NodePath, Row
 
 
 class OfArch(NodePath):
-    arch: Literal["x86_64", "aarch64"] | None = Field(None, description="The guest's architecture.")
+    arch: Literal["x86_64", "aarch64"] | None = Field(
+        None, description="The guest's architecture. The list is empty for aarch64, which is not supported."
+    )
 
 
 @method("GET", "/nodes/{node}/capabilities/qemu/cpu", permission=LoggedIn())

@@ -13,8 +13,12 @@ from kvorum.store import Delete, Expect, Operation, Write
 
 class Upload(NodePath):
     certificates: str = Field(max_length=1 << 18, description="PEM encoded certificate (chain).")
-    key: str | None = Field(None, max_length=1 << 16, description="PEM encoded private key.")
-    force: Boolean = Field(False, description="Overwrite existing custom files.")
+    key: str | None = Field(
+        None,
+        max_length=1 << 16,
+        description="PEM encoded private key. Default: the key of the current custom certificate.",
+    )
+    force: Boolean = Field(False, description="Replace an existing custom certificate.")
     restart: Boolean = Field(
         False, description="Has no effect: the web page uses the new certificate at once."
     )

@@ -37,57 +37,71 @@ class _Checked:
 
 class Options(Parameters):
     bwlimit: Annotated[str, _Checked("bwlimit")] | None = Field(
-        None, description="I/O bandwidth limits, in KiB/s."
+        None, description="I/O bandwidth limits by operation, in KiB/s."
     )
     consent_text: str | None = Field(
-        None, alias="consent-text", max_length=65536, description="The text that is shown before the login."
+        None, alias="consent-text", max_length=65536, description="Is stored, but has no effect."
     )
-    console: Annotated[str, _Checked("console")] | None = Field(None, description="The console viewer.")
-    crs: Annotated[str, _Checked("crs")] | None = Field(None, description="Cluster resource scheduling.")
+    console: Annotated[str, _Checked("console")] | None = Field(
+        None, description="The console viewer that GET /version reports to clients. The web page ignores it."
+    )
+    crs: Annotated[str, _Checked("crs")] | None = Field(
+        None, description="Cluster resource scheduling: how HA chooses nodes for guests."
+    )
     delete: TextList = Field((), description="Settings to remove.")
     description: str | None = Field(None, max_length=65536, description="Notes about the cluster.")
-    email_from: str | None = Field(None, description="Sender of notifications.")
-    fencing: Annotated[str, _Checked("fencing")] | None = Field(None, description="The fencing mode.")
-    ha: Annotated[str, _Checked("ha")] | None = Field(None, description="Settings of HA.")
-    http_proxy: str | None = Field(None, pattern="^http://.*$", description="Proxy for downloads.")
-    keyboard: Annotated[str, _Checked("keyboard")] | None = Field(None, description="Keyboard of consoles.")
+    email_from: str | None = Field(None, description="The default sender address of notification e-mails.")
+    fencing: Annotated[str, _Checked("fencing")] | None = Field(
+        None, description="Is stored, but has no effect."
+    )
+    ha: Annotated[str, _Checked("ha")] | None = Field(
+        None, description="HA settings: the shutdown policy and the timing."
+    )
+    http_proxy: str | None = Field(
+        None, pattern="^http://.*$", description="The HTTP proxy for downloads, webhooks and Gotify."
+    )
+    keyboard: Annotated[str, _Checked("keyboard")] | None = Field(
+        None, description="Is stored, but has no effect: use the VM's setting 'keyboard'."
+    )
     language: Annotated[str, _Checked("language")] | None = Field(
-        None, description="The language of the web page."
+        None, description="Is stored, but has no effect."
     )
     mac_prefix: Annotated[str, _Checked("mac_prefix")] | None = Field(
         None, description="The prefix of generated MAC addresses."
     )
     max_workers: int | None = Field(
-        None, ge=1, description="The number of guests that a task for many guests works on at the same time."
+        None, ge=1, description="Is stored, but has no effect: use 'max-workers' of the bulk action."
     )
     migration: Annotated[str, _Checked("migration")] | None = Field(
-        None, description="The encryption and the network for migrations."
+        None, description="The encryption and the network for migration and replication."
     )
-    migration_unsecure: str | None = Field(None, description="Use 'migration' instead.")
+    migration_unsecure: str | None = Field(None, description="Is stored, but has no effect: use 'migration'.")
     next_id: Annotated[str, _Checked("next-id")] | None = Field(
-        None, alias="next-id", description="The range of VM ids that are proposed."
+        None, alias="next-id", description="The range from which free VM ids are proposed."
     )
     notify: Annotated[str, _Checked("notify")] | None = Field(
-        None, description="The events that cause notifications."
+        None, description="Is stored, but has no effect: use notification matchers."
     )
     registered_tags: str | None = Field(
         None,
         alias="registered-tags",
         pattern=r"^(?:(?i:[a-z0-9_][a-z0-9_\-\+\.]*);)*(?i:[a-z0-9_][a-z0-9_\-\+\.]*)$",
-        description="Tags that need Sys.Modify on '/' to be set.",
+        description="Is stored, but has no effect.",
     )
     replication: Annotated[str, _Checked("replication")] | None = Field(
-        None, description="The encryption and the network for replication."
+        None, description="Is stored, but has no effect: 'migration' also applies to replication."
     )
     tag_style: Annotated[str, _Checked("tag-style")] | None = Field(
-        None, alias="tag-style", description="The appearance of tags."
+        None, alias="tag-style", description="Is stored, but has no effect."
     )
-    u2f: Annotated[str, _Checked("u2f")] | None = Field(None, description="The settings of U2F.")
+    u2f: Annotated[str, _Checked("u2f")] | None = Field(
+        None, description="Is stored, but has no effect: use 'webauthn'."
+    )
     user_tag_access: Annotated[str, _Checked("user-tag-access")] | None = Field(
-        None, alias="user-tag-access", description="The tags that users may set."
+        None, alias="user-tag-access", description="Is stored, but has no effect."
     )
     webauthn: Annotated[str, _Checked("webauthn")] | None = Field(
-        None, description="The settings of WebAuthn."
+        None, description="The WebAuthn settings, for security keys."
     )
 
 

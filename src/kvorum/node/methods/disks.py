@@ -19,9 +19,9 @@ class DiskList(NodePath):
     include_partitions: Boolean = Field(
         False, alias="include-partitions", description="Also include partitions."
     )
-    skipsmart: Boolean = Field(False, description="Skip smart checks; none are made here.")
+    skipsmart: Boolean = Field(False, description="Has no effect: SMART data is never read.")
     type: Literal["unused", "journal_disks"] | None = Field(
-        None, description="Only list specific types of disks."
+        None, description="'unused' lists only disks that are not in use. 'journal_disks' has no effect."
     )
 
 
@@ -45,7 +45,7 @@ async def pool_list(ctx: Context, p: NodePath) -> list[Row]:
 
 class DiskHealth(NodePath):
     disk: str = Field(pattern=r"^/dev/[a-zA-Z0-9/]+$", description="Block device name.")
-    healthonly: Boolean = Field(False, description="Only return the health, not the attributes.")
+    healthonly: Boolean = Field(False, description="Has no effect.")
 
 
 @method("GET", "/nodes/{node}/disks/smart", permission=CLUSTER_AUDIT, where=Where.NODE, protected=True)

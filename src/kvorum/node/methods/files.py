@@ -40,9 +40,9 @@ class TimeZone(NodePath):
 
 
 class Hosts(NodePath):
-    data: str = Field(max_length=1 << 20, description="The target content of /etc/hosts.")
+    data: str = Field(max_length=1 << 20, description="The new content of /etc/hosts.")
     digest: str | None = Field(
-        None, max_length=64, description="Refuse the change if the file has another digest."
+        None, max_length=64, description="Refuse the change if the file no longer has this digest."
     )
 
 

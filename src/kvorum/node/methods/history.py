@@ -28,30 +28,32 @@ _GUEST = Privilege("/vms/{vmid}", "VM.Audit")
 
 class _Question(Parameters):
     node: NodeName
-    cf: Literal["AVERAGE", "MAX"] | None = Field(None, description="The RRD consolidation function.")
+    cf: Literal["AVERAGE", "MAX"] | None = Field(
+        None, description="The RRD consolidation function. Default: AVERAGE."
+    )
 
 
 class NodeQuestion(_Question):
     timeframe: Literal["hour", "day", "week", "month", "year", "decade"] = Field(
-        description="Specify the time frame you are interested in."
+        description="The period to show, up to now."
     )
 
 
 class GuestQuestion(_Question):
     vmid: Vmid
     timeframe: Literal["hour", "day", "week", "month", "year"] = Field(
-        description="Specify the time frame you are interested in."
+        description="The period to show, up to now."
     )
 
 
 class StorageQuestion(_Question):
     storage: StorageName
     timeframe: Literal["hour", "day", "week", "month", "year"] = Field(
-        description="Specify the time frame you are interested in."
+        description="The period to show, up to now."
     )
 
 
-_DS = Field(min_length=1, description="The list of datasources you want to display.")
+_DS = Field(min_length=1, description="The data sources to plot.")
 
 
 class NodePicture(NodeQuestion):

@@ -15,7 +15,7 @@ from kvorum.node.methods.models import Row
 class ScheduleQuestion(Parameters):
     schedule: Schedule = Field(description="Job schedule. The format is a subset of systemd calendar events.")
     starttime: int | None = Field(None, description="The Unix time to start from. Default: now.")
-    iterations: int = Field(10, ge=1, le=100, description="The number of times to return.")
+    iterations: int = Field(10, ge=1, le=100, description="The number of future run times to list.")
 
 
 @method("GET", "/cluster/jobs/schedule-analyze", permission=LoggedIn())

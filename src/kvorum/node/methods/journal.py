@@ -26,16 +26,16 @@ Moment = Annotated[str, Field(pattern=_MOMENT), AfterValidator(_moment)]
 
 class SyslogPart(NodePath):
     start: int = Field(0, ge=0, description="The first line, counted from 0.")
-    limit: int = Field(50, ge=0, le=journal.MOST_LINES, description="The highest number of lines.")
-    since: Moment | None = Field(None, description="Only lines since this date-time.")
-    until: Moment | None = Field(None, description="Only lines until this date-time.")
-    service: str | None = Field(None, max_length=128, description="Only this service.")
+    limit: int = Field(50, ge=0, le=journal.MOST_LINES, description="The maximum number of lines.")
+    since: Moment | None = Field(None, description="Only lines since this time: YYYY-MM-DD [HH:MM[:SS]].")
+    until: Moment | None = Field(None, description="Only lines until this time: YYYY-MM-DD [HH:MM[:SS]].")
+    service: str | None = Field(None, max_length=128, description="Only lines of this systemd unit.")
 
 
 class JournalPart(NodePath):
     since: int | None = Field(None, ge=0, description="The Unix time to start from.")
     until: int | None = Field(None, ge=0, description="The Unix time to end at.")
-    lastentries: int | None = Field(None, ge=0, description="Only return this number of last lines.")
+    lastentries: int | None = Field(None, ge=0, description="Only return the last N entries.")
     startcursor: str | None = Field(None, max_length=512, description="Start after this cursor.")
     endcursor: str | None = Field(None, max_length=512, description="End before this cursor.")
 

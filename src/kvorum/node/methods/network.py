@@ -96,31 +96,37 @@ class Interface(InterfacePath):
     address: Line | None = Field(None, description="IPv4 address.")
     address6: Line | None = Field(None, description="IPv6 address.")
     autostart: Boolean | None = Field(None, description="Automatically start interface on boot.")
-    bond_primary: Iface | None = Field(None, alias="bond-primary", description="The primary interface.")
+    bond_primary: Iface | None = Field(
+        None, alias="bond-primary", description="The primary interface of a bond."
+    )
     bond_mode: BondMode | None = Field(None, description="Bonding mode.")
     bond_xmit_hash_policy: Literal["layer2", "layer2+3", "layer3+4"] | None = Field(
-        None, description="Selects the transmit hash policy."
+        None, description="The transmit hash policy of a bond."
     )
     bridge_ports: TextList | None = Field(None, description="The interfaces to add to the bridge.")
     bridge_vids: Line | None = Field(None, description="The allowed VLANs, such as '2 4 100-200'.")
     bridge_vlan_aware: Boolean | None = Field(None, description="Enable bridge VLAN support.")
-    cidr: Line | None = Field(None, description="IPv4 CIDR.")
-    cidr6: Line | None = Field(None, description="IPv6 CIDR.")
-    comments: str | None = Field(None, max_length=8192, description="Comments.")
-    comments6: str | None = Field(None, max_length=8192, description="Comments.")
+    cidr: Line | None = Field(None, description="IPv4 address with its prefix length, such as 192.0.2.5/24.")
+    cidr6: Line | None = Field(
+        None, description="IPv6 address with its prefix length, such as 2001:db8::5/64."
+    )
+    comments: str | None = Field(None, max_length=8192, description="Comments on the IPv4 configuration.")
+    comments6: str | None = Field(None, max_length=8192, description="Comments on the IPv6 configuration.")
     gateway: Line | None = Field(None, description="Default gateway address.")
     gateway6: Line | None = Field(None, description="Default IPv6 gateway address.")
     mtu: int | None = Field(None, ge=1280, le=65520, description="MTU.")
-    netmask: Line | None = Field(None, description="Network mask.")
-    netmask6: int | None = Field(None, ge=0, le=128, description="Network mask.")
-    ovs_bonds: TextList | None = Field(None, description="The interfaces to bond.")
+    netmask: Line | None = Field(None, description="IPv4 network mask.")
+    netmask6: int | None = Field(None, ge=0, le=128, description="IPv6 prefix length.")
+    ovs_bonds: TextList | None = Field(None, description="The interfaces of an OVS bond.")
     ovs_bridge: Iface | None = Field(None, description="The OVS bridge of an OVS port.")
     ovs_options: Line | None = Field(None, max_length=1024, description="OVS interface options.")
-    ovs_ports: TextList | None = Field(None, description="The interfaces to add to the bridge.")
+    ovs_ports: TextList | None = Field(None, description="The interfaces to add to the OVS bridge.")
     ovs_tag: int | None = Field(None, ge=1, le=4094, description="The VLAN tag of an OVS port.")
     slaves: TextList | None = Field(None, description="The interfaces of a bond.")
     vlan_id: int | None = Field(None, alias="vlan-id", ge=1, le=4094, description="The VLAN's tag.")
-    vlan_raw_device: Iface | None = Field(None, alias="vlan-raw-device", description="The VLAN's device.")
+    vlan_raw_device: Iface | None = Field(
+        None, alias="vlan-raw-device", description="The parent interface of the VLAN."
+    )
 
     def given(self) -> dict[str, object]:
         """Returns the settings that were sent, with the API's names. Empty strings are left out."""
@@ -152,7 +158,7 @@ class Apply(NodePath):
         ),
     )
     regenerate_frr: Boolean = Field(
-        False, alias="regenerate-frr", description="There is no FRR configuration here; ignored."
+        False, alias="regenerate-frr", description="Has no effect: Kvorum does not configure FRR."
     )
 
 

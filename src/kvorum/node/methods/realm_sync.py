@@ -32,16 +32,23 @@ class JobId(Parameters):
 
 
 class SyncJob(JobId):
-    schedule: Schedule = Field(description="When it runs, such as 'hourly' or '02:30'.")
+    schedule: Schedule = Field(description="When the job runs, such as 'hourly' or '02:30'.")
     scope: Literal["users", "groups", "both"] | None = Field(None, description="What to sync.")
     remove_vanished: str | None = Field(
         None,
         alias="remove-vanished",
         pattern="^((acl|properties|entry)(;(acl|properties|entry))*|none)$",
-        description="What to remove when the directory no longer has it: permissions (acl), properties, or "
-        "the user or group itself (entry).",
+        description=(
+            "What to remove, separated by semicolons: the permissions of users and groups that are no longer "
+            "in the directory (acl), these users and groups themselves (entry), or user properties that the "
+            "directory does not have (properties). 'none' removes nothing."
+        ),
     )
-    enable_new: Boolean | None = Field(None, alias="enable-new", description="Let new users log in.")
+    enable_new: Boolean | None = Field(
+        None,
+        alias="enable-new",
+        description="Enable the users that the sync creates, so that they can log in.",
+    )
     enabled: Boolean | None = Field(None, description="Whether the job runs.")
     comment: str | None = Field(None, max_length=512, description="Description for the job.")
 

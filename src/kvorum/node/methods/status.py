@@ -22,7 +22,7 @@ _TAP = re.compile(r"tap(?P<vmid>\d+)i(?P<card>\d+)")
 
 
 class Power(NodePath):
-    command: Literal["reboot", "shutdown"] = Field(description="The command for the node.")
+    command: Literal["reboot", "shutdown"] = Field(description="Whether to reboot the node or shut it down.")
 
 
 class ConfigQuestion(NodePath):
@@ -45,28 +45,30 @@ class ConfigQuestion(NodePath):
 
 
 class Config(NodePath):
-    acme: str | None = Field(None, description="Node specific ACME settings.")
-    acmedomain0: str | None = Field(None, description="ACME domain.")
-    acmedomain1: str | None = Field(None, description="ACME domain.")
-    acmedomain2: str | None = Field(None, description="ACME domain.")
-    acmedomain3: str | None = Field(None, description="ACME domain.")
-    acmedomain4: str | None = Field(None, description="ACME domain.")
-    acmedomain5: str | None = Field(None, description="ACME domain.")
+    acme: str | None = Field(None, description="Is stored, but has no effect: ACME is not supported.")
+    acmedomain0: str | None = Field(None, description="Is stored, but has no effect: ACME is not supported.")
+    acmedomain1: str | None = Field(None, description="Is stored, but has no effect: ACME is not supported.")
+    acmedomain2: str | None = Field(None, description="Is stored, but has no effect: ACME is not supported.")
+    acmedomain3: str | None = Field(None, description="Is stored, but has no effect: ACME is not supported.")
+    acmedomain4: str | None = Field(None, description="Is stored, but has no effect: ACME is not supported.")
+    acmedomain5: str | None = Field(None, description="Is stored, but has no effect: ACME is not supported.")
     ballooning_target: int | None = Field(
         None,
         alias="ballooning-target",
         ge=0,
         le=100,
-        description="RAM usage target for ballooning, per cent.",
+        description="Is stored, but has no effect: there is no automatic ballooning.",
     )
     startall_onboot_delay: int | None = Field(
-        None, alias="startall-onboot-delay", ge=0, le=300, description="Seconds before guests start at boot."
+        None, alias="startall-onboot-delay", ge=0, le=300, description="Is stored, but has no effect."
     )
-    wakeonlan: str | None = Field(None, description="MAC address for wake on LAN, and how to send it.")
+    wakeonlan: str | None = Field(
+        None, description="The node's MAC address for wake on LAN, and options for sending the packet."
+    )
     description: str | None = Field(None, max_length=65536, description="Notes about the node.")
     delete: TextList = Field((), description="Settings to remove.")
     digest: str | None = Field(
-        None, max_length=40, description="Refuse the change if the file has another digest."
+        None, max_length=40, description="Refuse the change if the file no longer has this digest."
     )
 
 

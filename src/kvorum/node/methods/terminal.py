@@ -17,9 +17,9 @@ _CONSOLE = Privilege("/nodes/{node}", "Sys.Console")
 class ShellParameters(Parameters):
     node: NodeName
     cmd: Literal["ceph_install", "login", "upgrade"] = Field(
-        "login", description="The program to run: only login."
+        "login", description="The program to run. Only 'login' is supported."
     )
-    cmd_opts: str = Field("", alias="cmd-opts", description="Has no effect: login has no options.")
+    cmd_opts: str = Field("", alias="cmd-opts", description="Not supported: login has no options.")
 
 
 class SocketParameters(SocketQuestion):
@@ -38,15 +38,13 @@ async def terminal(ctx: Context, p: ShellParameters) -> ConsoleOffer:
 
 
 class VncShellParameters(ShellParameters):
-    height: int | None = Field(None, ge=16, le=2160, description="Sets the height of the console in pixels.")
-    width: int | None = Field(None, ge=16, le=4096, description="Sets the width of the console in pixels.")
-    websocket: Boolean | None = Field(None, description="Use websocket instead of standard vnc.")
+    height: int | None = Field(None, ge=16, le=2160, description="Has no effect.")
+    width: int | None = Field(None, ge=16, le=4096, description="Has no effect.")
+    websocket: Boolean | None = Field(None, description="Has no effect.")
 
 
 class SpiceShellParameters(ShellParameters):
-    proxy: str | None = Field(
-        None, max_length=255, description="The name or address of the node for the client."
-    )
+    proxy: str | None = Field(None, max_length=255, description="Has no effect.")
 
 
 @method("POST", "/nodes/{node}/vncshell", permission=_CONSOLE, where=Where.NODE, protected=True)
