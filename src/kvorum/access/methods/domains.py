@@ -58,13 +58,15 @@ class NewRealm(RealmSettings):
         None,
         alias="username-claim",
         pattern=r"^[A-Za-z0-9._:/-]+$",
-        description="The claim with a user's name (openid); it can't be changed later.",
+        description="The OpenID claim that contains the user name. It can't be changed later.",
     )
 
 
 class ChangedRealm(RealmSettings):
     delete: str | None = Field(None, max_length=4096, description="Settings to remove.")
-    digest: str | None = Field(None, max_length=64, description="Only if the file still has this SHA-1.")
+    digest: str | None = Field(
+        None, max_length=64, description="Refuse the change if domains.cfg no longer has this SHA-1 digest."
+    )
 
 
 @method("GET", "/access/domains", permission=Anyone(), commands=(Command("pveum realm list"),))
@@ -198,15 +200,22 @@ async def delete_realm(ctx: Context, p: RealmPath) -> None:
 
 class Sync(RealmPath):
     dry_run: Boolean = Field(False, alias="dry-run", description="Only show what would change.")
-    enable_new: Boolean | None = Field(None, alias="enable-new", description="Let new users log in.")
+    enable_new: Boolean | None = Field(
+        None,
+        alias="enable-new",
+        description="Enable the users that the sync creates, so that they can log in.",
+    )
     full: Boolean | None = Field(None, description="Former name of 'remove-vanished entry;properties'.")
     purge: Boolean | None = Field(None, description="Former name of 'remove-vanished acl'.")
     remove_vanished: str | None = Field(
         None,
         alias="remove-vanished",
         pattern="^((acl|properties|entry)(;(acl|properties|entry))*|none)$",
-        description="What to remove when the directory no longer has it: permissions (acl), properties, or "
-        "the user or group itself (entry).",
+        description=(
+            "What to remove, separated by semicolons: the permissions of users and groups that are no longer "
+            "in the directory (acl), these users and groups themselves (entry), or user properties that the "
+            "directory does not have (properties). 'none' removes nothing."
+        ),
     )
     scope: Literal["users", "groups", "both"] | None = Field(None, description="What to sync.")
 

@@ -51,16 +51,26 @@ class Login(Parameters):
         description="The password, or a valid ticket of the same user.",
         json_schema_extra={"ask": "Password: "},
     )
-    realm: str | None = Field(None, max_length=32, description="The realm, if the name has none.")
+    realm: str | None = Field(
+        None, max_length=32, description="The realm, if 'username' does not include it."
+    )
     otp: str | None = Field(
         None, max_length=64, description="A one-time password, in addition to the password."
     )
     tfa_challenge: str | None = Field(
-        None, max_length=8192, alias="tfa-challenge", description="The challenge that 'password' answers."
+        None,
+        max_length=8192,
+        alias="tfa-challenge",
+        description=(
+            "The ticket from the first step of a two-factor login. 'password' is then the second factor, "
+            "such as totp:CODE."
+        ),
     )
     new_format: Boolean = Field(True, alias="new-format", description="Has no effect.")
-    path: str | None = Field(None, max_length=64, description="Check privileges on this path.")
-    privs: str | None = Field(None, max_length=64, description="The privileges to check.")
+    path: str | None = Field(None, max_length=64, description="The path on which 'privs' are checked.")
+    privs: str | None = Field(
+        None, max_length=64, description="The privileges that the user must have on 'path'."
+    )
 
 
 log = logging.getLogger(__name__)
@@ -80,8 +90,8 @@ class Ticket(TypedDict):
 class ConsoleTicket(Parameters):
     authid: str = Field(max_length=64, description="The user or token.")
     vncticket: str = Field(max_length=4096, description="The ticket of the console.")
-    path: str = Field(max_length=64, description="Check privileges on this path.")
-    privs: str = Field(max_length=64, description="The privileges to check.")
+    path: str = Field(max_length=64, description="The path on which 'privs' are checked.")
+    privs: str = Field(max_length=64, description="The privileges that the user must have on 'path'.")
     port: int | None = Field(None, description="Has no effect.")
 
 
@@ -98,7 +108,7 @@ class NewPassword(Parameters):
         alias="confirmation-password",
         min_length=5,
         max_length=64,
-        description="Your own password.",
+        description="Your own password, to confirm the change. Not needed for root@pam.",
     )
 
 
@@ -112,7 +122,9 @@ class PermissionsOf(Parameters):
         None, max_length=130, description="The user or token whose permissions are shown."
     )
     tokenid: str | None = Field(
-        None, max_length=130, description="A token of the user, if 'userid' has none."
+        None,
+        max_length=130,
+        description="Show the permissions of this token of the user. Ignored if 'userid' names a token.",
     )
 
 

@@ -43,10 +43,12 @@ class LoginPlace(Parameters):
 
 
 class ProvidersAnswer(Parameters):
-    code: str = Field(max_length=4096, description="The provider's code.")
-    state: str = Field(max_length=1024, description="The state of the request.")
+    code: str = Field(max_length=4096, description="The authorization code that the provider returned.")
+    state: str = Field(max_length=1024, description="The 'state' value that the provider returned.")
     redirect_url: str = Field(
-        alias="redirect-url", max_length=255, description="The same address as at the start of the login."
+        alias="redirect-url",
+        max_length=255,
+        description="The same 'redirect-url' as in the request to 'auth-url'.",
     )
 
 

@@ -33,7 +33,9 @@ class ChangedPool(NewPool):
     storage: str | None = Field(None, description="Storages, separated by commas.")
     delete: Boolean = Field(False, description="Remove the guests and storages instead of adding them.")
     allow_move: Boolean = Field(
-        False, alias="allow-move", description="Move guests from the pool that they are in."
+        False,
+        alias="allow-move",
+        description="Allow adding guests that are in another pool. They are removed from that pool.",
     )
 
 

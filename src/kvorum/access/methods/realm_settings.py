@@ -51,11 +51,11 @@ class RealmSettings(RealmPath):
         None,
         alias="acr-values",
         pattern=r"""^[^\x00-\x1F\x7F <>#"]*$""",
-        description="The kind of login that the provider is asked for (ACR).",
+        description="The authentication context classes (ACR values) to request from the provider.",
     )
-    autocreate: Boolean | None = Field(None, description="Add a user at the first login.")
+    autocreate: Boolean | None = Field(None, description="Create unknown users at their first login.")
     base_dn: Text | None = Field(
-        None, max_length=256, description="The base of the users in the directory (DN)."
+        None, max_length=256, description="The base DN under which users are searched."
     )
     bind_dn: Text | None = Field(
         None, max_length=256, description="The account (DN) that searches the directory. Default: anonymous."
@@ -66,8 +66,8 @@ class RealmSettings(RealmPath):
     case_sensitive: Boolean | None = Field(
         None, alias="case-sensitive", description="Whether user names are case-sensitive."
     )
-    cert: Text | None = Field(None, description="The file with the client's certificate.")
-    certkey: Text | None = Field(None, description="The file with the key of the client's certificate.")
+    cert: Text | None = Field(None, description="The path of the TLS client certificate.")
+    certkey: Text | None = Field(None, description="The path of the TLS client certificate's private key.")
     check_connection: Boolean = Field(
         False,
         alias="check-connection",
@@ -82,9 +82,7 @@ class RealmSettings(RealmPath):
         max_length=256,
         description="The client secret. Only root can read it afterwards.",
     )
-    comment: Text | None = Field(
-        None, max_length=4096, description="The text for the realm in the login dialog."
-    )
+    comment: Text | None = Field(None, max_length=4096, description="The realm's label in the login dialog.")
     default: Boolean | None = Field(None, description="Select this realm by default in the login dialog.")
     domain: str | None = Field(
         None, max_length=256, pattern=r"^\S+$", description="The domain in Active Directory."
@@ -92,35 +90,42 @@ class RealmSettings(RealmPath):
     filter: Text | None = Field(None, max_length=2048, description="LDAP filter for the users to sync.")
     group_classes: Text | None = Field(None, description="Object classes of groups.")
     group_dn: Text | None = Field(
-        None, max_length=256, description="The base of the groups in the directory (DN)."
+        None,
+        max_length=256,
+        description="The base DN under which groups are searched. Default: the same as for users.",
     )
     group_filter: Text | None = Field(
         None, max_length=2048, description="LDAP filter for the groups to sync."
     )
     group_name_attr: str | None = Field(
-        None, max_length=256, pattern=_ATTRIBUTE, description="The attribute with a group's name."
+        None,
+        max_length=256,
+        pattern=_ATTRIBUTE,
+        description="The LDAP attribute that contains the group name. Default: cn.",
     )
     groups_autocreate: Boolean | None = Field(
         None,
         alias="groups-autocreate",
-        description="Create groups that the provider names and that don't exist here.",
+        description="Create the groups in 'groups-claim' that don't exist yet.",
     )
     groups_claim: str | None = Field(
         None,
         alias="groups-claim",
         max_length=256,
         pattern=r"^[A-Za-z0-9._-]+$",
-        description="The claim with a user's groups.",
+        description="The OpenID claim that contains the user's groups.",
     )
     groups_overwrite: Boolean | None = Field(
-        None, alias="groups-overwrite", description="Remove users from groups that the provider doesn't name."
+        None,
+        alias="groups-overwrite",
+        description="At login, remove the user from all groups that are not in 'groups-claim'.",
     )
     issuer_url: str | None = Field(
         None,
         alias="issuer-url",
         max_length=256,
         pattern=r"^https?://[^\s?#]+$",
-        description="The provider's address, without /.well-known/….",
+        description="The provider's issuer URL, without /.well-known/….",
     )
     mode: Literal["ldap", "ldaps", "ldap+starttls"] | None = Field(
         None, description="The encryption. Default for new realms: ldaps. 'ldap' sends passwords unencrypted."
@@ -135,11 +140,18 @@ class RealmSettings(RealmPath):
         description="What the provider asks the user for: none, login, consent or select_account.",
     )
     query_userinfo: Boolean | None = Field(
-        None, alias="query-userinfo", description="Ask the provider for more claims after a login."
+        None,
+        alias="query-userinfo",
+        description="Also get claims from the provider's userinfo endpoint at login.",
     )
     scopes: Text | None = Field(None, description="The requested scopes. Default: email profile.")
     secure: Boolean | None = Field(None, description="Former name of 'mode ldaps'.")
-    server1: str | None = Field(None, max_length=256, pattern=r"^[\w.:\[\]-]+$", description="The server.")
+    server1: str | None = Field(
+        None,
+        max_length=256,
+        pattern=r"^[\w.:\[\]-]+$",
+        description="The name or address of the LDAP or AD server.",
+    )
     server2: str | None = Field(
         None,
         max_length=256,
@@ -152,16 +164,19 @@ class RealmSettings(RealmPath):
     sync_defaults_options: Text | None = Field(
         None,
         alias="sync-defaults-options",
-        description="Options of each sync: scope=both,enable-new=1,remove-vanished=acl;entry.",
+        description="Default options for syncs, such as scope=both,enable-new=1,remove-vanished=acl;entry.",
     )
     sync_attributes: Text | None = Field(
-        None, description="User properties with their attributes: email=mail,firstname=givenName."
+        None, description="Maps user properties to LDAP attributes, such as email=mail,firstname=givenName."
     )
     tfa: Text | None = Field(
         None, max_length=128, description="Not supported. Second factors are set per user."
     )
     user_attr: str | None = Field(
-        None, max_length=256, pattern=r"^\S{2,}$", description="The attribute with a user's name."
+        None,
+        max_length=256,
+        pattern=r"^\S{2,}$",
+        description="The LDAP attribute that contains the user name.",
     )
     user_classes: Text | None = Field(None, description="Object classes of users.")
     verify: Boolean | None = Field(None, description="Whether the server's certificate is checked.")

@@ -41,7 +41,7 @@ class NewRole(RolePath):
 
 class ChangedRole(NewRole):
     append: Boolean = Field(
-        False, description="Add the privileges to the present ones instead of replacing them."
+        False, description="Add the privileges to the existing ones instead of replacing them."
     )
 
 

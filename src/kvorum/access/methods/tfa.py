@@ -43,38 +43,59 @@ class FactorPath(UserPath):
 
 
 class TypesOf(UserPath):
-    multiple: Boolean = Field(False, description="Show all types of factors.")
+    multiple: Boolean = Field(False, description="List all types of factors that the user has.")
 
 
 class NewFactor(UserPath):
     type: Literal["totp", "u2f", "webauthn", "recovery", "yubico"] = Field(
-        description="The type of the factor."
+        description="The type of the factor. u2f and yubico are not supported."
     )
     description: Text | None = Field(
-        None, max_length=255, description="A description, to tell the factor from others."
+        None,
+        max_length=255,
+        description="A description that distinguishes the factor from the user's other factors.",
     )
-    totp: str | None = Field(None, max_length=4096, description="The otpauth:// address with the secret.")
+    totp: str | None = Field(
+        None, max_length=4096, description="For totp: the otpauth:// URI, which contains the secret."
+    )
     value: str | None = Field(
         None,
         max_length=16384,
-        description="The present code of the generator, or the answer of the security key.",
+        description="The current TOTP code, or the security key's response to the challenge.",
     )
     challenge: str | None = Field(
         None, max_length=4096, description="The challenge that the security key has answered."
     )
-    password: str | None = Field(None, min_length=5, max_length=64, description="Your own password.")
+    password: str | None = Field(
+        None,
+        min_length=5,
+        max_length=64,
+        description="Your own password, to confirm the change. Not needed for root@pam.",
+    )
 
 
 class ChangedFactor(FactorPath):
     description: Text | None = Field(
-        None, max_length=255, description="A description, to tell the factor from others."
+        None,
+        max_length=255,
+        description="A description that distinguishes the factor from the user's other factors.",
     )
     enable: Boolean | None = Field(None, description="Whether the factor can be used for logins.")
-    password: str | None = Field(None, min_length=5, max_length=64, description="Your own password.")
+    password: str | None = Field(
+        None,
+        min_length=5,
+        max_length=64,
+        description="Your own password, to confirm the change. Not needed for root@pam.",
+    )
 
 
 class RemovedFactor(FactorPath):
-    password: str | None = Field(None, min_length=5, max_length=64, description="Your own password.")
+    password: str | None = Field(
+        None,
+        min_length=5,
+        max_length=64,
+        description="Your own password, to confirm the change. Not needed for root@pam.",
+    )
 
 
 class Factor(TypedDict):

@@ -21,7 +21,7 @@ _PERMISSION = AnyOf((OwnUser(), UserPrivilege("User.Modify")))
 
 
 class TokenPath(UserPath):
-    tokenid: TokenName = Field(description="The token's name, without its user.")
+    tokenid: TokenName = Field(description="The token's name, without the user id.")
 
 
 class NewToken(TokenPath):
@@ -30,10 +30,13 @@ class NewToken(TokenPath):
         None,
         ge=0,
         le=names.MAX_NUMBER,
-        description="The Unix time at which the token expires. 0: together with its user.",
+        description="The Unix time at which the token expires. 0: when its user expires.",
     )
     privsep: Boolean | None = Field(
-        None, description="Restrict the token to permissions that both the token and its user have."
+        None,
+        description=(
+            "Privilege separation: limit the token to the permissions that both it and its user have."
+        ),
     )
 
     def given(self) -> dict[str, object]:

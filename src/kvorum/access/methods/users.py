@@ -65,7 +65,9 @@ class UserSettings(UserPath):
     firstname: Text | None = Field(None, max_length=1024, description="First name.")
     groups: str | None = Field(None, description="Groups, separated by commas.")
     keys: str | None = Field(
-        None, pattern="^[0-9a-zA-Z!=]{0,4096}$", description="Keys for two factor auth (yubico)."
+        None,
+        pattern="^[0-9a-zA-Z!=]{0,4096}$",
+        description="Is stored, but has no effect: Yubico OTP is not supported.",
     )
     lastname: Text | None = Field(None, max_length=1024, description="Last name.")
 
@@ -77,13 +79,16 @@ class UserSettings(UserPath):
 
 class NewUser(UserSettings):
     password: str | None = Field(
-        None, min_length=8, max_length=64, description="The first password (realm pve)."
+        None,
+        min_length=8,
+        max_length=64,
+        description="The initial password. Only for users of the realm pve.",
     )
 
 
 class ChangedUser(UserSettings):
     append: Boolean = Field(
-        False, description="Add the groups to the present ones instead of replacing them."
+        False, description="Add the groups to the user's existing ones instead of replacing them."
     )
 
 

@@ -71,9 +71,13 @@ class Mail(Common):
     """The parameters of both types of mail."""
 
     author: Line | None = Field(None, description="The name of the sender.")
-    mailto: Annotated[Lines, each(_address)] | None = Field(None, description="E-mail addresses.")
+    mailto: Annotated[Lines, each(_address)] | None = Field(
+        None, description="The recipients' e-mail addresses."
+    )
     mailto_user: Lines | None = Field(
-        None, alias="mailto-user", description="Users, such as max@pve, who have an e-mail address."
+        None,
+        alias="mailto-user",
+        description="Users, such as max@pve, who get the mail at their configured address.",
     )
 
 
@@ -87,9 +91,11 @@ class SendmailChange(Changed, Sendmail):
 
 class SmtpSettings(Mail):
     mode: Mode | None = Field(None, description=_MODE)
-    username: Line | None = Field(None, description="The user at the mail server.")
-    password: Line | None = Field(None, description="The password at the mail server.")
-    port: Port | None = Field(None, description="Default: 465 (tls), 587 (starttls) or 25 (insecure).")
+    username: Line | None = Field(None, description="The user name for the login to the mail server.")
+    password: Line | None = Field(None, description="The password for the login to the mail server.")
+    port: Port | None = Field(
+        None, description="The mail server's port. Default: 465 (tls), 587 (starttls) or 25 (insecure)."
+    )
 
 
 class Smtp(SmtpSettings):
@@ -104,19 +110,20 @@ class SmtpChange(Changed, SmtpSettings):
 
 class Gotify(Common):
     server: Url = Field(description="The URL of the Gotify server.")
-    token: Line = Field(description="The token of the application.")
+    token: Line = Field(description="The Gotify application token.")
 
 
 class GotifyChange(Changed, Common):
     server: Url | None = Field(None, description="The URL of the Gotify server.")
-    token: Line | None = Field(None, description="The token of the application.")
+    token: Line | None = Field(None, description="The Gotify application token.")
 
 
 class WebhookSettings(Common):
     header: Pairs | None = Field(None, description="Headers as name=NAME,value=BASE64.")
     body: Encoded | None = Field(None, description="The template of the body, in base64.")
     secret: Pairs | None = Field(
-        None, description="Secrets as name=NAME,value=BASE64. Without a value, a secret is unchanged."
+        None,
+        description="Secrets as name=NAME,value=BASE64. A name without a value keeps its existing secret.",
     )
 
 

@@ -35,18 +35,18 @@ _PATH = "/cluster/notifications/matchers"
 
 class Matcher(Common):
     match_severity: Annotated[Lines, each(matching.severity_rule)] | None = Field(
-        None, alias="match-severity", description="Severities, such as 'warning,error'."
+        None, alias="match-severity", description="The severities to match, such as 'warning,error'."
     )
     match_field: Annotated[Lines, each(matching.field_rule)] | None = Field(
         None, alias="match-field",
-        description="Fields, such as 'exact:type=vzdump,fencing' or 'regex:hostname=^n[12]$'.",
+        description="The fields to match, such as 'exact:type=vzdump,fencing' or 'regex:hostname=^n[12]$'.",
     )  # fmt: skip
     match_calendar: Annotated[Lines, each(matching.calendar_rule)] | None = Field(
-        None, alias="match-calendar", description="Times, such as 'mon-fri 9-17'."
+        None, alias="match-calendar", description="The times to match, such as 'mon-fri 9-17'."
     )
     mode: Literal["all", "any"] | None = Field(None, description="Whether all rules must match, or any.")
     invert_match: Boolean | None = Field(
-        None, alias="invert-match", description="Match what the rules do not match."
+        None, alias="invert-match", description="Invert the result of the rules."
     )
     target: Lines | None = Field(None, description="Targets that get the notifications.")
 

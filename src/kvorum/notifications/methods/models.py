@@ -66,7 +66,7 @@ class Common(Named):
     """The parameters of both targets and matchers."""
 
     comment: Line | None = Field(None, max_length=4096, description="A description.")
-    disable: Boolean | None = Field(None, description="Disable it.")
+    disable: Boolean | None = Field(None, description="Disable this target or matcher.")
 
 
 class Changed(Parameters):
@@ -74,7 +74,9 @@ class Changed(Parameters):
 
     delete: TextList = Field((), description="Settings to remove.")
     digest: str | None = Field(
-        None, max_length=64, description="Refuse the change if the file has another SHA-1."
+        None,
+        max_length=64,
+        description="Refuse the change if notifications.cfg no longer has this SHA-1 digest.",
     )
 
 
