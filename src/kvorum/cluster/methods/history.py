@@ -48,7 +48,7 @@ class HistoryOf(Parameters):
     node: NodeName
     path: str = Field(min_length=1, max_length=4096, description="The path of the file below /etc/pve.")
     limit: int = Field(
-        20, ge=1, le=1000, description="The highest number of revisions. The newest ones are listed."
+        20, ge=1, le=1000, description="The maximum number of revisions. The newest ones are listed."
     )
 
 
@@ -60,7 +60,7 @@ class OneRevision(Parameters):
 
 class Restored(OneRevision):
     digest: str | None = Field(
-        None, max_length=64, description="Only restore the file if it still has this SHA-1."
+        None, max_length=64, description="Only restore the file if it still has this SHA-1 digest."
     )
 
 

@@ -45,7 +45,9 @@ async def renew(ctx: Context, p: NoParameters) -> Renewed:
 
 class CopyKey(Parameters):
     node: NodeName
-    step: Literal["stage", "adopt"] = Field(description="Create the new key, or activate it.")
+    step: Literal["stage", "adopt"] = Field(
+        description="Copy the new key to this node (stage), or activate it (adopt)."
+    )
 
 
 @method("POST", "/kvorum/cluster/keys/corosync", permission=RootOnly(), protected=True, task=True,

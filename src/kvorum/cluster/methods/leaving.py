@@ -41,7 +41,9 @@ class Removal(Parameters):
 class Known(Parameters):
     fingerprint: str = Field(
         pattern="^([A-Fa-f0-9]{2}:){31}[A-Fa-f0-9]{2}$",
-        description="SHA-256 fingerprint of the certificate that the asking node has for other nodes.",
+        description=(
+            "The SHA-256 fingerprint of the certificate that the calling node presents to other nodes."
+        ),
     )
 
 

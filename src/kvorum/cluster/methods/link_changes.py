@@ -32,7 +32,7 @@ from kvorum.interface import (
     method,
 )
 
-_FORCE = "Also if nodes are off, which then can't be asked whether they reach the others."
+_FORCE = "Continue even if nodes are offline. Their connections to the other nodes are not checked."
 _LINK = "The number of the link, 0 to 7."
 _LISTED_MAX = 4096
 
@@ -43,12 +43,15 @@ class Addition(Parameters):
         min_length=1,
         max_length=_LISTED_MAX,
         description=(
-            "The address of each node, NODE=ADDRESS,…; or a network in which each node has one, "
-            "such as 10.1.0.0/24."
+            "The nodes' addresses as NODE=ADDRESS,…, or a network in which each node has exactly one "
+            "address, such as 10.1.0.0/24."
         ),
     )
     priority: int | None = Field(
-        None, ge=0, le=PRIORITY_MAX, description="Corosync uses the connected link with the highest priority."
+        None,
+        ge=0,
+        le=PRIORITY_MAX,
+        description="The link's priority. Corosync uses the connected link with the highest priority.",
     )
     force: Boolean = Field(False, description=_FORCE)
 

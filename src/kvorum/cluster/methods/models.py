@@ -60,7 +60,13 @@ class Create(Links):
     nodeid: int = Field(1, ge=1, description="Node id for this node.")
     votes: int = Field(1, ge=1, description="Number of votes for this node.")
     token_coefficient: int = Field(
-        125, ge=0, alias="token-coefficient", description="Token coefficient in milliseconds."
+        125,
+        ge=0,
+        alias="token-coefficient",
+        description=(
+            "Corosync's token_coefficient: the milliseconds that each node beyond the second adds to the "
+            "token timeout."
+        ),
     )
 
 
@@ -69,7 +75,7 @@ class Join(Links):
     password: str | None = Field(
         None,
         max_length=128,
-        description="Superuser (root) password of peer node; not needed with a token.",
+        description="The root password of the cluster member. Not needed with a token.",
         json_schema_extra={
             "ask": "Please enter superuser (root) password for '{hostname}': ",
             "unless": ["token"],
@@ -83,7 +89,7 @@ class Join(Links):
     fingerprint: str | None = Field(
         None,
         pattern="^([A-Fa-f0-9]{2}:){31}[A-Fa-f0-9]{2}$",
-        description="Certificate SHA 256 fingerprint.",
+        description="The SHA-256 fingerprint of the cluster member's certificate.",
         json_schema_extra={
             "confirm": {
                 "method": "GET /kvorum/cluster/fingerprint",
@@ -97,7 +103,9 @@ class Join(Links):
     )
     nodeid: int | None = Field(None, ge=1, description="Node id for this node.")
     votes: int | None = Field(None, ge=0, description="Number of votes for this node.")
-    force: Boolean = Field(False, description="Turn refusals into warnings where possible.")
+    force: Boolean = Field(
+        False, description="Join even if checks of this node fail, or if the cluster already lists this node."
+    )
     keep_guests: Boolean = Field(
         False,
         alias="keep-guests",
@@ -106,7 +114,8 @@ class Join(Links):
         ),
     )
     renumber: Boolean = Field(
-        False, description="Like 'keep-guests', but give guests a free id if the cluster has theirs."
+        False,
+        description="Like 'keep-guests', but a guest whose id is already used in the cluster gets a free id.",
     )
 
 
@@ -120,7 +129,7 @@ class AddNode(Links):
     votes: int | None = Field(None, ge=0, description="Number of votes for this node.")
     force: Boolean = Field(False, description="Accept a node that is already listed.")
     new_node_ip: str | None = Field(
-        None, description="The IP address of the node, which is used for link 0 if that is not set."
+        None, description="The node's IP address. It is used for link 0 if 'link0' is not set."
     )
     apiversion: int | None = Field(None, description="The JOIN_API_VERSION of the new node.")
     brought: str | None = Field(
@@ -130,8 +139,8 @@ class AddNode(Links):
         None,
         pattern=f"^[0-9a-f]{{{2 * SECRET_BYTES}}}$",
         description=(
-            "A secret with which the node can remove itself from the list again. By default, "
-            "this node creates one."
+            "A secret with which the joining node can withdraw a failed join. By default, the cluster "
+            "generates one."
         ),
     )
 
@@ -145,7 +154,9 @@ class OneNode(Parameters):
 
 
 class Expected(Parameters):
-    expected: int = Field(ge=1, description="Expected votes.")
+    expected: int = Field(
+        ge=1, description="The number of votes that Corosync expects, from which it calculates the quorum."
+    )
 
 
 class Child(TypedDict):

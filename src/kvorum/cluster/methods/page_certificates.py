@@ -26,7 +26,7 @@ class PageCertificate(TypedDict):
 
 
 class Renewal(OneNode):
-    force: Boolean = Field(False, description="Create a new certificate even if the present one is valid.")
+    force: Boolean = Field(False, description="Create a new certificate even if the current one is valid.")
     silent: Boolean = Field(False, description="Has no effect: errors are always shown.")
     unmerge_known_hosts: Boolean = Field(
         False, alias="unmerge-known-hosts", description="Has no effect: nodes don't use SSH between them."

@@ -82,7 +82,7 @@ class Setup(SshHost):
     password: str | None = Field(
         None,
         max_length=128,
-        description="The password of root on that machine.",
+        description="The root password of the QNetd machine.",
         json_schema_extra={
             "ask": "Please enter the password of root@{address}: ",
             "unless": ["key", *_BY_HAND],
@@ -116,14 +116,17 @@ class Setup(SshHost):
         "",
         max_length=1024,
         pattern=r"^(/[^\n{}]+)?$",
-        description="A command with its path. QNetd prefers the side on which it succeeds.",
+        description=(
+            "A command, with its absolute path. If the cluster splits, QNetd prefers the partition in which "
+            "the command succeeds."
+        ),
     )
     heuristics_mode: HeuristicsMode = Field(
         "on",
         alias="heuristics-mode",
         description=(
-            "When to run the command: regularly and when members change (on), or only when they "
-            "change (sync)."
+            "When to run the heuristics command: regularly and when the membership changes (on), or only "
+            "when it changes (sync)."
         ),
     )
     install: Boolean = Field(
@@ -136,7 +139,9 @@ class Setup(SshHost):
         False, description="Continue even if there is already a QDevice, or if nodes are offline."
     )
     manual: Boolean = Field(False, description="Don't use SSH: print the commands to run on the machine.")
-    answer: str | None = Field(None, description="The output of the last of these commands.")
+    answer: str | None = Field(
+        None, description="The output of the last command that 'manual' printed. It completes a manual setup."
+    )
 
 
 class Removal(Parameters):
@@ -151,7 +156,9 @@ class OnNode(Parameters):
 
 class CheckNode(OnNode):
     address: str = Field(max_length=253, description="The address of QNetd.")
-    heuristics: str = Field("", max_length=1024, description="The command to run on the node.")
+    heuristics: str = Field(
+        "", max_length=1024, description="The heuristics command that the node must be able to run."
+    )
 
 
 class Checked(TypedDict):

@@ -30,7 +30,7 @@ LINGER_S = 3.0
 
 
 class NewName(Parameters):
-    node: NodeName = Field(description="The present name of the node.")
+    node: NodeName = Field(description="The current name of the node.")
     name: NodeName = Field(max_length=63, description="The new name of the node.")
     force: Boolean = Field(
         False, description="Continue even if other nodes are offline. They are updated when they are back."

@@ -29,7 +29,7 @@ _ATTEMPTS = 5
 
 
 class Make(Parameters):
-    minutes: int = Field(10, ge=1, le=1440, description="How long the token is valid.")
+    minutes: int = Field(10, ge=1, le=1440, description="How long the token is valid, in minutes.")
 
 
 class Revoke(Parameters):

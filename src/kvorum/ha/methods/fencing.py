@@ -27,14 +27,19 @@ class DevicePath(Parameters):
 
 
 class Device(DevicePath):
-    node: NodeName | None = Field(None, description="The node that it switches off.")
+    node: NodeName | None = Field(None, description="The node that the device switches off.")
     agent: str | None = Field(None, max_length=64, description="The fence agent, such as fence_ipmilan.")
     options: OneLine | None = Field(
         None,
         max_length=4096,
-        description="What the agent needs to know, such as ip=192.0.2.1,username=admin.",
+        description="The fence agent's options, such as ip=192.0.2.1,username=admin.",
     )
-    level: int | None = Field(None, ge=1, le=9, description="Lower levels are tried first; 1 if not given.")
+    level: int | None = Field(
+        None,
+        ge=1,
+        le=9,
+        description="The fencing level. Devices with a lower level are tried first. Default: 1.",
+    )
     password: str | None = Field(None, max_length=4096, description="The device's password.")
     comment: OneLine | None = Field(None, max_length=4096, description="A note, in one line.")
 

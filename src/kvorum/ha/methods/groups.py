@@ -30,9 +30,9 @@ from kvorum.interface import Boolean, Command, Context, NoParameters, Parameters
 
 _PATH = "/cluster/ha/groups/{group}"
 _SETTINGS = ("nodes", "restricted", "nofailback", "comment")
-_NODES = "Nodes with priorities, such as n1:2,n2; guests run on the nodes with the highest one."
-_RESTRICTED = "The guests run on no other nodes, even if none of these is there."
-_NO_FAILBACK = "Guests stay where they are when a preferred node is back."
+_NODES = "The nodes, with optional priorities, such as n1:2,n2. Higher priorities are preferred."
+_RESTRICTED = "Run the guests only on the group's nodes, even if none of these nodes is available."
+_NO_FAILBACK = "Don't move guests back when a preferred node is online again."
 
 
 class GroupPath(Parameters):

@@ -19,7 +19,7 @@ Row = dict[str, object]
 AUDIT = Privilege("/", "Sys.Audit")
 CHANGE = Privilege("/", "Sys.Console")
 
-SID = "HA resource ID: vm:100, or the VM's id."
+SID = "The HA resource id, such as vm:100, or just the VM's id."
 _NUMBERS = frozenset({"max_restart", "max_relocate"})
 _FLAGS = frozenset({"failback", "restricted", "nofailback", "strict", "disable"})
 
@@ -69,9 +69,11 @@ class Comment(Parameters):
 
 
 class Update(Comment):
-    delete: TextList = Field((), description="Settings to take out.")
+    delete: TextList = Field((), description="Settings to remove.")
     digest: str | None = Field(
-        None, max_length=64, description="Change nothing if the file has another SHA-1 digest by now."
+        None,
+        max_length=64,
+        description="Refuse the change if the configuration file no longer has this SHA-1 digest.",
     )
 
 

@@ -23,19 +23,31 @@ class Target(ResourcePath):
 
 
 class StopParameters(ResourcePath):
-    timeout: int = Field(ge=0, description="Seconds in which the guest may shut down; 0 pulls the plug.")
+    timeout: int = Field(
+        ge=0,
+        description=(
+            "How long the guest has to shut down before it is stopped, in seconds. 0: stop it at once."
+        ),
+    )
 
 
 class Maintenance(Parameters):
     node: NodeName = Field(description="The node.")
-    enable: Boolean = Field(description="Move all resources off the node, or let them return.")
+    enable: Boolean = Field(
+        description=(
+            "Enable maintenance mode, which moves all resources off the node (1), or disable it, which lets "
+            "them return (0)."
+        )
+    )
 
 
 class DisarmParameters(Parameters):
     resource_mode: Literal["freeze", "ignore"] = Field(
         alias="resource-mode",
-        description="What becomes of the resources: nothing is done with them (freeze), or their guests are "
-        "started, stopped and moved by hand (ignore).",
+        description=(
+            "While HA is disarmed, its guests either stay as they are (freeze), or can be started, stopped "
+            "and moved by hand (ignore)."
+        ),
     )
 
 

@@ -37,8 +37,9 @@ from kvorum.store.node_versions import node_versions
 _PATH = "/cluster/ha/resources/{sid}"
 _SETTINGS = ("state", "group", "max_restart", "max_relocate", "failback", "comment")
 _STATES = (
-    "What HA does with the guest: it keeps it running (started), keeps it off and still recovers it "
-    "(stopped), keeps it off where it is (disabled), or leaves it alone (ignored)."
+    "The requested state. HA keeps the guest running (started, or its alias enabled), keeps it off but still "
+    "moves it away from a failed node (stopped), keeps it off on its current node (disabled), or does not "
+    "manage it (ignored)."
 )
 _State = Literal["started", "stopped", "enabled", "disabled", "ignored"]
 
@@ -55,29 +56,43 @@ class Added(TypedDict):
 
 class Create(Comment):
     sid: ResourceId = Field(description=SID)
-    type: Literal["ct", "vm"] | None = Field(None, description="The type, which the ID has too.")
+    type: Literal["ct", "vm"] | None = Field(
+        None, description="The resource's type. It must match the type in the resource id."
+    )
     state: _State = Field("started", description=_STATES)
-    group: ConfigId | None = Field(None, description="The HA group. Rules can do more than groups.")
-    max_restart: int = Field(1, ge=0, description="How often a failed start is repeated on the same node.")
-    max_relocate: int = Field(1, ge=0, description="On how many further nodes a start is tried.")
-    failback: Boolean = Field(True, description="Return to a node that the rules prefer, once it is back.")
+    group: ConfigId | None = Field(
+        None, description="The resource's HA group. HA rules are a more flexible alternative."
+    )
+    max_restart: int = Field(
+        1, ge=0, description="How many times a failed start is retried on the same node."
+    )
+    max_relocate: int = Field(
+        1, ge=0, description="How many other nodes are tried if the guest fails to start."
+    )
+    failback: Boolean = Field(
+        True, description="Move the guest back when a node that the rules prefer is online again."
+    )
 
 
 class Change(Update, ResourcePath):
     state: _State | None = Field(None, description=_STATES)
-    group: ConfigId | None = Field(None, description="The HA group. Rules can do more than groups.")
-    max_restart: int | None = Field(
-        None, ge=0, description="How often a failed start is repeated on the same node."
+    group: ConfigId | None = Field(
+        None, description="The resource's HA group. HA rules are a more flexible alternative."
     )
-    max_relocate: int | None = Field(None, ge=0, description="On how many further nodes a start is tried.")
+    max_restart: int | None = Field(
+        None, ge=0, description="How many times a failed start is retried on the same node."
+    )
+    max_relocate: int | None = Field(
+        None, ge=0, description="How many other nodes are tried if the guest fails to start."
+    )
     failback: Boolean | None = Field(
-        None, description="Return to a node that the rules prefer, once it is back."
+        None, description="Move the guest back when a node that the rules prefer is online again."
     )
 
 
 class Remove(ResourcePath):
     purge: Boolean = Field(
-        True, description="Take the resource out of all rules; a rule that names no other one goes."
+        True, description="Also remove the resource from all rules, and delete rules that become empty."
     )
 
 

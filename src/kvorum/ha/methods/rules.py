@@ -41,18 +41,25 @@ _NEEDED = {"node-affinity": {"nodes": "n1:2,n2"}, "resource-affinity": {"affinit
 _SETTINGS = ("resources", "nodes", "strict", "affinity", "disable", "comment")
 _RESOURCES = "The HA resources, such as vm:100,vm:101."
 _NODES = (
-    "With node-affinity: nodes with priorities, such as n1:2,n2; those with the highest one are preferred."
+    "For node-affinity rules: the nodes, with optional priorities, such as n1:2,n2. Higher priorities are "
+    "preferred."
 )
-_STRICT = "With node-affinity: the resources run on no other nodes, even if none of these is there."
-_AFFINITY = "With resource-affinity: the resources share a node (positive), or never do (negative)."
+_STRICT = (
+    "For node-affinity rules: run the resources only on the rule's nodes, even if none of these nodes is "
+    "available."
+)
+_AFFINITY = (
+    "For resource-affinity rules: keep the resources on the same node (positive), or on separate nodes "
+    "(negative)."
+)
 
 _Type = Literal["node-affinity", "resource-affinity"]
 _Affinity = Literal["positive", "negative"]
 
 
 class Rules(Parameters):
-    resource: str | None = Field(None, description="Only rules about this resource.")
-    type: _Type | None = Field(None, description="Only this type.")
+    resource: str | None = Field(None, description="Only rules that include this resource.")
+    type: _Type | None = Field(None, description="Only rules of this type.")
 
 
 class RulePath(Parameters):
@@ -66,16 +73,16 @@ class Create(Comment):
     nodes: NodeList | None = Field(None, description=_NODES)
     strict: Boolean = Field(False, description=_STRICT)
     affinity: _Affinity | None = Field(None, description=_AFFINITY)
-    disable: Boolean | None = Field(None, description="The rule is kept without effect.")
+    disable: Boolean | None = Field(None, description="Disable the rule without removing it.")
 
 
 class Change(Update, RulePath):
-    type: _Type = Field(description="The HA rule's type, which stays.")
+    type: _Type = Field(description="The HA rule's type, which can't be changed.")
     resources: ResourceList | None = Field(None, description=_RESOURCES)
     nodes: NodeList | None = Field(None, description=_NODES)
     strict: Boolean | None = Field(None, description=_STRICT)
     affinity: _Affinity | None = Field(None, description=_AFFINITY)
-    disable: Boolean | None = Field(None, description="The rule is kept without effect.")
+    disable: Boolean | None = Field(None, description="Disable the rule without removing it.")
 
 
 @method("GET", "/cluster/ha/rules", permission=AUDIT,

@@ -22,15 +22,27 @@ def ha() -> None:
 
 @ha.command()
 @click.argument("file", required=False, type=click.Path(exists=True, dir_okay=False, path_type=Path))
-@click.option("--faults", type=click.Choice(["random"]), help="Let nodes, networks and daemons fail instead.")
 @click.option(
-    "--seed", default=0, show_default=True, help="Chooses the failures; the same seed repeats them."
+    "--faults",
+    type=click.Choice(["random"]),
+    help="Simulate random failures of nodes, networks and daemons instead of a scenario.",
 )
 @click.option(
-    "--hours", default=0.2, show_default=True, type=click.FloatRange(0, 1000), help="Simulated time."
+    "--seed", default=0, show_default=True, help="The random seed. The same seed gives the same failures."
 )
 @click.option(
-    "--nodes", default=3, show_default=True, type=click.IntRange(1, 32), help="Size of the cluster."
+    "--hours",
+    default=0.2,
+    show_default=True,
+    type=click.FloatRange(0, 1000),
+    help="How many hours to simulate with --faults.",
+)
+@click.option(
+    "--nodes",
+    default=3,
+    show_default=True,
+    type=click.IntRange(1, 32),
+    help="The number of nodes with --faults.",
 )
 @click.option("--qdevice", is_flag=True, help="Give the cluster a quorum device.")
 @click.option("--replicas", is_flag=True, help="Give the guests local disks with replicas on other nodes.")
