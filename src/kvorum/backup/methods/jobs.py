@@ -40,9 +40,13 @@ class JobId(Parameters):
 class JobParameters(BackupParameters):
     """The options of a job besides those of its backups."""
 
-    schedule: Schedule | None = Field(None, description="When it runs, such as 'sat 02:00'.")
-    starttime: str | None = Field(None, pattern=r"^\d{1,2}:\d{1,2}$", description="Old form of 'schedule'.")
-    dow: str | None = Field(None, description="Old form of 'schedule': the days of the week.")
+    schedule: Schedule | None = Field(None, description="When the job runs, such as 'sat 02:00'.")
+    starttime: str | None = Field(
+        None, pattern=r"^\d{1,2}:\d{1,2}$", description="Old form of 'schedule': the time of day, HH:MM."
+    )
+    dow: str | None = Field(
+        None, description="Old form of 'schedule': the days of the week. Ignored without 'starttime'."
+    )
     enabled: Boolean | None = Field(None, description="Whether the job runs.")
     repeat_missed: Boolean | None = Field(
         None, alias="repeat-missed", description="Make up for a run that was missed while the node was off."
@@ -67,7 +71,7 @@ class CreateParameters(JobParameters):
 class UpdateParameters(JobParameters):
     id: str = Field(max_length=50, pattern=r"^\S+$", description="The job's id.")
     delete: TextList = Field((), description="Settings to delete.")
-    digest: str | None = Field(None, description="Refuse if the file has another digest.")
+    digest: str | None = Field(None, description="Refuse the change if jobs.cfg no longer has this digest.")
 
 
 @method("GET", "/cluster/backup", permission=AUDIT)

@@ -29,7 +29,7 @@ def _rules(text: str) -> str:
 
 
 Vmids = Annotated[TextList, AfterValidator(_vmids), Form(list_of(ids.VMID))]
-CONTAINERS = "Only for containers: has no effect."
+CONTAINERS = "Has no effect: it applies only to containers."
 
 
 class BackupParameters(Parameters):
@@ -37,39 +37,59 @@ class BackupParameters(Parameters):
 
     vmid: Vmids | None = Field(None, description="The IDs of the guests to back up.")
     all: Boolean | None = Field(None, description="Back up all guests of the node.")
-    exclude: Vmids | None = Field(None, description="Back up all guests but these.")
+    exclude: Vmids | None = Field(None, description="Back up all guests except these.")
     pool: str | None = Field(None, description="Back up all guests of this pool.")
     node: NodeName | None = Field(None, description="Only run on this node.")
-    mode: Literal["snapshot", "suspend", "stop"] | None = Field(None, description="Backup mode.")
+    mode: Literal["snapshot", "suspend", "stop"] | None = Field(
+        None,
+        description=(
+            "'snapshot' and 'suspend' keep the guest running. 'stop' shuts it down first, and starts it "
+            "again when the backup begins."
+        ),
+    )
     storage: StorageName | None = Field(None, description="Store the backups on this storage.")
     dumpdir: str | None = Field(None, description="Store the backups in this directory; only for root.")
     compress: Literal["0", "1", "gzip", "lzo", "zstd"] | None = Field(
-        None, description="Compress the backup."
+        None, description="The compression of the backup. 0: none; 1: zstd."
     )
-    zstd: int | None = Field(None, ge=0, description="Threads of zstd; 0 uses half of the cores.")
+    zstd: int | None = Field(None, ge=0, description="The number of zstd threads. 0: half of the cores.")
     pigz: int | None = Field(None, description="Has no effect: gzip uses one thread; use zstd.")
-    bwlimit: int | None = Field(None, ge=0, description="Limit the rate of reading (in KiB/s).")
-    ionice: int | None = Field(None, ge=0, le=8, description="I/O priority: 0 (high) to 7, 8 for idle.")
-    lockwait: int | None = Field(None, ge=0, description="Wait for another job of the node (minutes).")
-    stopwait: int | None = Field(None, ge=0, description="Wait for a guest to shut down (minutes).")
+    bwlimit: int | None = Field(None, ge=0, description="The limit on the read rate, in KiB/s. 0: no limit.")
+    ionice: int | None = Field(
+        None,
+        ge=0,
+        le=8,
+        description=(
+            "I/O priority: 0 (high) to 7 (low), or 8 for idle. With 7 and 8, the backup pauses while it "
+            "slows down its guest."
+        ),
+    )
+    lockwait: int | None = Field(
+        None, ge=0, description="How long to wait for another backup job on the node to finish, in minutes."
+    )
+    stopwait: int | None = Field(
+        None, ge=0, description="How long to wait for a guest to shut down in mode 'stop', in minutes."
+    )
     script: str | None = Field(None, description="Hook script; only for root.")
     notes_template: Annotated[str, AfterValidator(_template)] | None = Field(
         None, alias="notes-template", max_length=1024,
-        description="Notes of the backups; {{cluster}}, {{guestname}}, {{node}} and {{vmid}} are replaced.",
+        description="The backups' notes. {{cluster}}, {{guestname}}, {{node}} and {{vmid}} are filled in.",
     )  # fmt: skip
     protected: Boolean | None = Field(None, description="Protect the backups from being removed.")
     prune_backups: Annotated[str, AfterValidator(_rules), Form(prune.FORM)] | None = Field(
         None, alias="prune-backups", description="Use these retention options instead of the storage's."
     )
-    remove: Boolean | None = Field(None, description="Remove older backups as 'prune-backups' says.")
+    remove: Boolean | None = Field(None, description="Remove older backups according to 'prune-backups'.")
     restore_test: Boolean | None = Field(
         None,
         alias="restore-test",
-        description="Then test one backup: restore it as a VM without a network, start this, and remove it.",
+        description=(
+            "Afterwards, test one backup: restore it as a VM without a network, start the VM, and remove it."
+        ),
     )
     maxfiles: int | None = Field(None, ge=1, description="Has no effect: use 'prune-backups keep-last=N'.")
     fleecing: str | None = Field(
-        None, description="Has no effect: what a guest overwrites is always kept on the node first."
+        None, description="Has no effect: fleecing is always on, with the overwritten data kept on the node."
     )
     performance: str | None = Field(None, description="Has no effect.")
     mailto: str | None = Field(
@@ -84,7 +104,9 @@ class BackupParameters(Parameters):
         alias="notification-mode",
         description="How to send the report. 'auto' uses 'mailto' if set, else the notification targets.",
     )
-    quiet: Boolean | None = Field(None, description="Be quiet.")
+    quiet: Boolean | None = Field(
+        None, description="Print only errors on the command line. Has no effect in jobs and the API."
+    )
     stdexcludes: Boolean | None = Field(None, description=CONTAINERS)
     exclude_path: TextList | None = Field(None, alias="exclude-path", description=CONTAINERS)
     tmpdir: str | None = Field(None, description=CONTAINERS)

@@ -25,15 +25,23 @@ from kvorum.storage.restic.storage import ResticStorage
 
 
 class RestoreParameters(GuestPath):
-    archive: str = Field(description="The backup: a volume, or for root the path of a file.")
+    archive: str = Field(description="The volume id of the backup. Root may also use the path of a file.")
     storage: StorageName | None = Field(
-        None, description="The storage for all disks. By default, each returns to its former storage."
+        None,
+        description="The storage for all disks. By default, each disk is restored to its original storage.",
     )
-    unique: Boolean = Field(False, description="Give the network cards new addresses.")
-    force: Boolean = Field(False, description="Overwrite the VM that exists.")
+    unique: Boolean = Field(False, description="Give the network cards new MAC addresses.")
+    force: Boolean = Field(False, description="Overwrite an existing VM.")
     start: Boolean = Field(False, description="Start the VM once it is restored.")
     pool: str | None = Field(None, description="Add the VM to this pool.")
-    bwlimit: int | None = Field(None, ge=0, description="Override I/O bandwidth limit (in KiB/s).")
+    bwlimit: int | None = Field(
+        None,
+        ge=0,
+        description=(
+            "I/O bandwidth limit in KiB/s, instead of the configured one. 0: no limit. Only privileged users "
+            "can exceed the configured limit."
+        ),
+    )
     live_restore: Boolean = Field(False, alias="live-restore", description=LIVE_RESTORE)
 
 

@@ -36,7 +36,7 @@ class RestoreTestParameters(Parameters):
     node: NodeName = Field(description="The node.")
     volume: str = Field(description="The backup, such as nas:backup/FILE.")
     storage: StorageName | None = Field(
-        None, description="The storage for the test VM's disks. By default, their former storages."
+        None, description="The storage for the test VM's disks. Default: each disk's original storage."
     )
 
 

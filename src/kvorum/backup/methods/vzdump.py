@@ -57,22 +57,26 @@ _OF_THE_NODE = frozenset({"dumpdir", "exclude-path", "mailto", "script", "tmpdir
 class VzdumpParameters(BackupParameters):
     node: NodeName = Field(description="The node.")
     job_id: str | None = Field(
-        None, alias="job-id", max_length=50, pattern=r"^\S+$", description="Backup job."
+        None,
+        alias="job-id",
+        max_length=50,
+        pattern=r"^\S+$",
+        description="The id of the backup job, for the field 'job-id' of notifications. Only for root.",
     )
     stop: Boolean = Field(False, description="Stop running backup jobs on this node.")
     stdout: Boolean | None = Field(
-        None, description="Only for the command: write the backup to standard output."
+        None, description="Write the backup to standard output. Only on the command line."
     )
 
 
 class DefaultsQuestion(Parameters):
     node: NodeName
-    storage: StorageName | None = Field(None, description="The storage identifier.")
+    storage: StorageName | None = Field(None, description="Show the defaults for backups to this storage.")
 
 
 class ExtractParameters(Parameters):
     node: NodeName
-    volume: str = Field(description="Volume identifier.")
+    volume: str = Field(description="The backup, such as nas:backup/FILE.")
 
 
 @method("POST", "/nodes/{node}/vzdump", permission=LoggedIn(), where=Where.NODE, protected=True, task=True,

@@ -42,18 +42,23 @@ JobId = Annotated[
 Times = Annotated[
     Schedule | None,
     Field(
-        description="When it runs, as a calendar event: */15 is every 15 minutes, *:*:0/5 every 5 seconds."
+        description=(
+            "When the job runs, as a calendar event: */15 is every 15 minutes, *:*:0/5 every 5 seconds."
+        )
     ),
 ]
-Rate = Annotated[float | None, Field(ge=0.001, description="Rate limit in MB/s. None: as fast as it goes.")]
+Rate = Annotated[float | None, Field(ge=0.001, description="Rate limit in MB/s. Default: no limit.")]
 Points = Annotated[
-    int | None, Field(ge=1, le=1000, description="How many restore points the target keeps. None: one.")
+    int | None, Field(ge=1, le=1000, description="How many restore points the target keeps. Default: 1.")
 ]
 BootTest = Annotated[
     Schedule | None,
     Field(
         alias="boot-test",
-        description="When the target tests whether the newest restore point boots. None: never.",
+        description=(
+            "When the target tests whether the newest restore point boots, as a calendar event. Default: "
+            "never."
+        ),
     ),
 ]
 Comment = Annotated[str | None, Field(max_length=4096, description="A description.")]
@@ -89,14 +94,19 @@ class UpdateParameters(ReplicationId):
     remove_job: Literal["local", "full"] | None = Field(
         None, description="Mark the job for removal; 'full' removes the replica too."
     )
-    delete: str | None = Field(None, max_length=4096, description="Options to remove, with commas between.")
-    digest: str | None = Field(None, max_length=64, description="Refuse if the file has another SHA-1.")
+    delete: str | None = Field(None, max_length=4096, description="Settings to remove, separated by commas.")
+    digest: str | None = Field(
+        None,
+        max_length=64,
+        description="Refuse the change if replication.cfg no longer has this SHA-1 digest.",
+    )
 
 
 class DeleteParameters(ReplicationId):
-    keep: Boolean = Field(False, description="Keep the replica at the target.")
+    keep: Boolean = Field(False, description="Keep the replica on the target.")
     force: Boolean = Field(
-        False, description="Remove the job at once, also when its target is off; the replica stays there."
+        False,
+        description="Remove the job at once, even if its target is offline. The replica stays on the target.",
     )
 
 

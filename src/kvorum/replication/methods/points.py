@@ -47,7 +47,7 @@ class CloneParameters(Parameters):
     node: NodeName = Field(description="The node's name.")
     id: JobId
     newid: Vmid = Field(description="The new VM's id.")
-    point: str | None = Field(None, pattern=_ID, description="The restore point. None: the newest.")
+    point: str | None = Field(None, pattern=_ID, description="The restore point. Default: the newest.")
     start: Boolean = Field(False, description="Start the new VM.")
 
 

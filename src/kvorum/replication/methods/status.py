@@ -53,8 +53,8 @@ class TakeOverParameters(NodeJob):
 
 
 class LogParameters(NodeJob):
-    start: int = Field(0, ge=0, description="The first line.")
-    limit: int = Field(50, ge=0, description="How many lines; 0: all.")
+    start: int = Field(0, ge=0, description="The first line, counted from 0.")
+    limit: int = Field(50, ge=0, description="The maximum number of lines. 0: all.")
 
 
 @method(

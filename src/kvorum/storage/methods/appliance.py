@@ -19,7 +19,7 @@ class MetadataParameters(Parameters):
     node: NodeName
     storage: StorageName
     volume: Annotated[str, Form(ids.VOLUME)] = Field(
-        description="Volume identifier for the guest archive/entry."
+        description="The volume of the OVA or OVF file, such as local:import/NAME.ova."
     )
 
 

@@ -74,7 +74,7 @@ class StorageSettings(Parameters):
         None, description="How to reserve space for new disks: off, metadata, falloc or full."
     )
     password: str | None = Field(
-        None, description="Password for accessing the share, or the one that encrypts a restic repository."
+        None, description="The password of a CIFS share, or the password that encrypts a restic repository."
     )
     server_password: str | None = Field(
         None,
@@ -106,7 +106,9 @@ class CreateParameters(StorageSettings):
 
 class UpdateParameters(StorageSettings):
     delete: str | None = Field(None, description="Settings to remove, separated by commas.")
-    digest: str | None = Field(None, description="Refuse the change if storage.cfg has another SHA-1.")
+    digest: str | None = Field(
+        None, description="Refuse the change if storage.cfg no longer has this SHA-1 digest."
+    )
 
 
 class NodeParameters(Parameters):
@@ -117,7 +119,7 @@ class NodeParameters(Parameters):
     )
     enabled: Boolean = Field(False, description="Only show enabled storages.")
     target: NodeName | None = Field(None, description="Only show storages that this node can use too.")
-    format: Boolean = Field(False, description="Also show the formats of disks.")
+    format: Boolean = Field(False, description="Also show the disk formats that each storage supports.")
 
 
 @method("GET", "/storage", permission=LoggedIn(), protected=True)

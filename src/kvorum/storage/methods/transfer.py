@@ -63,9 +63,9 @@ class UploadParameters(_NewFile):
 
 class DownloadParameters(_NewFile):
     url: str = Field(pattern=r"^https?://.*", description="The URL to download the file from.")
-    compression: str | None = Field(None, description="The compression of the file.")
+    compression: str | None = Field(None, description="Not supported: use the URL of the uncompressed file.")
     verify_certificates: Boolean = Field(
-        True, alias="verify-certificates", description="If false, no TLS certificates will be verified."
+        True, alias="verify-certificates", description="Verify the server's TLS certificate."
     )
 
 
@@ -73,7 +73,7 @@ class UrlQuestion(Parameters):
     node: NodeName
     url: str = Field(pattern=r"^https?://.*", description="The URL to query the metadata from.")
     verify_certificates: Boolean = Field(
-        True, alias="verify-certificates", description="If false, no TLS certificates will be verified."
+        True, alias="verify-certificates", description="Verify the server's TLS certificate."
     )
 
 

@@ -68,7 +68,7 @@ class PathQuestion(Parameters):
 class VolumePath(Parameters):
     node: NodeName
     volume: str = Field(description="Volume identifier.")
-    storage: StorageName | None = Field(None, description="The storage, if the volume's id has none.")
+    storage: StorageName | None = Field(None, description="The storage, if 'volume' does not include it.")
 
     def volume_id(self) -> VolumeId:
         """Returns the volume. Raises ``ParameterError`` if its id is invalid."""
@@ -81,14 +81,16 @@ class FreeParameters(VolumePath):
 
 class AttributeParameters(VolumePath):
     notes: str | None = Field(
-        None, max_length=64 << 10, description="The new notes. An empty text removes them."
+        None, max_length=64 << 10, description="The new notes. An empty value removes them."
     )
     protected: Boolean | None = Field(None, description="Protect a backup against removal.")
 
 
 class CopyParameters(VolumePath):
     target: str = Field(description="Target volume identifier.")
-    target_node: NodeName | None = Field(None, description="The target node: only this node.")
+    target_node: NodeName | None = Field(
+        None, description="The target node, which must be the same as 'node'."
+    )
 
 
 @method(
