@@ -49,12 +49,17 @@ def lab(context: click.Context, directory: Path | None) -> None:
 
 
 @lab.command()
-@click.option("--nodes", default=3, show_default=True, help="Nodes n1, n2, …")
+@click.option("--nodes", default=3, show_default=True, help="The number of nodes (n1, n2, …).")
 @click.option(
-    "--plain", default=0, show_default=True, help="Debian machines p1, … without Kvorum (for a QDevice)."
+    "--plain",
+    default=0,
+    show_default=True,
+    help="The number of Debian machines without Kvorum (p1, …), such as for a QDevice.",
 )
 @click.option(
-    "--lossy", is_flag=True, help="Forget at `cut` what nodes did not sync in /var/lib/pve-cluster."
+    "--lossy",
+    is_flag=True,
+    help="Make `cut` discard the writes to /var/lib/pve-cluster that were not synced.",
 )
 @click.option(
     "--deb", default="auto", help="The .deb to install: a path, 'none', or the newest in dist/ (default)."
@@ -65,7 +70,7 @@ def lab(context: click.Context, directory: Path | None) -> None:
     help="A Debian root file system to boot from, instead of the cached one.",
 )
 @click.option(
-    "--page-port", default=8006, show_default=True, help="The page's port on 127.0.0.1; 0 for none."
+    "--page-port", default=8006, show_default=True, help="The web page's port on 127.0.0.1; 0 for none."
 )
 @click.pass_obj
 @_report_errors
@@ -117,7 +122,7 @@ def down(it: Lab) -> None:
 
 
 @lab.command()
-@click.option("--json", "as_json", is_flag=True, help="For programs.")
+@click.option("--json", "as_json", is_flag=True, help="Print the status as JSON.")
 @click.pass_obj
 @_report_errors
 def status(it: Lab, as_json: bool) -> None:
@@ -232,7 +237,7 @@ def thaw(it: Lab, machine: str) -> None:
 
 @lab.command()
 @click.argument("sides")
-@click.option("--link", type=click.IntRange(0, 1), help="Only this link of Corosync's.")
+@click.option("--link", type=click.IntRange(0, 1), help="Only partition this Corosync link.")
 @click.pass_obj
 @_report_errors
 def partition(it: Lab, sides: str, link: int | None) -> None:
@@ -242,7 +247,7 @@ def partition(it: Lab, sides: str, link: int | None) -> None:
 
 @lab.command()
 @click.argument("percent", type=float)
-@click.option("--link", type=click.IntRange(0, 1), help="Only on this link of Corosync's.")
+@click.option("--link", type=click.IntRange(0, 1), help="Only drop packets on this Corosync link.")
 @click.pass_obj
 @_report_errors
 def loss(it: Lab, percent: float, link: int | None) -> None:

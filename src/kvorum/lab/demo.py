@@ -359,11 +359,11 @@ def show(report: Report) -> None:
 def main(argv: Sequence[str], lab: Lab | None = None) -> int:
     """``kvorum lab demo [--json] [--keep] [--start-only]``. Returns 0 if nothing was lost, else 1."""
     parser = argparse.ArgumentParser(
-        prog="kvorum lab demo", description="Live migration round the running lab."
+        prog="kvorum lab demo", description="Live-migrate a guest between the nodes of the running lab."
     )
     parser.add_argument("--json", action="store_true", help="print one JSON object instead of the table")
     parser.add_argument("--keep", action="store_true", help="leave the guest running")
-    parser.add_argument("--start-only", action="store_true", help="start the guest, and leave it to you")
+    parser.add_argument("--start-only", action="store_true", help="only start the guest; don't migrate it")
     options = parser.parse_args(argv)
     try:
         if options.start_only:

@@ -174,7 +174,7 @@ def contents(root: Path, pulse: bytes, tools: Tools) -> dict[str, initramfs.Entr
 def main(argv: Sequence[str]) -> int:
     """``kvorum lab image``: build the image if needed and print its path."""
     parser = argparse.ArgumentParser(prog="kvorum lab image", description="Make the test guest's disk image.")
-    parser.add_argument("--output", type=Path, help="also copy it here")
+    parser.add_argument("--output", type=Path, help="also copy the image to this path")
     parser.add_argument("--refresh", action="store_true", help="look for newer Debian packages")
     options = parser.parse_args(argv)
     try:

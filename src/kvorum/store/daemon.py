@@ -205,7 +205,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="pve-cluster", description="The replicated configuration store.")
     parser.add_argument("--root", type=Path, help="keep everything under this directory (tests)")
     parser.add_argument("--node", default=socket.gethostname().split(".")[0])
-    parser.add_argument("--no-fuse", action="store_true", help="mount nothing")
+    parser.add_argument("--no-fuse", action="store_true", help="don't mount /etc/pve")
     options = parser.parse_args()
     log_to_stderr()
     # With the default of 5 ms, a busy event loop keeps the database thread waiting, and vice versa.

@@ -32,7 +32,7 @@ has disconnected."""
 class SocketQuestion(Parameters):
     """The parameters that identify the console to which a websocket connects."""
 
-    port: int = Field(ge=5900, le=5999, description="The port that the request for the console has returned.")
+    port: int = Field(ge=5900, le=5999, description="The port that 'vncproxy' or 'termproxy' returned.")
     vncticket: str = Field(max_length=512, description="The console's ticket.")
 
 

@@ -49,9 +49,11 @@ class TaskPath(Parameters):
 
 class TaskList(Parameters):
     node: NodeName = Field(description="The node.")
-    start: int = Field(0, ge=0, description="List offset.")
-    limit: int = Field(50, ge=0, description="The highest number of tasks. 0: all.")
-    source: Literal["archive", "active", "all"] = Field("archive", description="Ended or running tasks.")
+    start: int = Field(0, ge=0, description="The number of tasks to skip.")
+    limit: int = Field(50, ge=0, description="The maximum number of tasks. 0: all.")
+    source: Literal["archive", "active", "all"] = Field(
+        "archive", description="List finished tasks (archive), running ones (active), or both (all)."
+    )
     since: int | None = Field(None, description="Only tasks that began at this Unix time or later.")
     until: int | None = Field(None, description="Only tasks that began at this Unix time or earlier.")
     typefilter: str = Field("", description="Only tasks of this type.")
@@ -69,7 +71,7 @@ class LogParameters(Parameters):
 
 class TaskLogPart(TaskPath):
     start: int = Field(0, ge=0, description="The first line, counted from 0.")
-    limit: int = Field(50, ge=0, description="The highest number of lines. 0: all.")
+    limit: int = Field(50, ge=0, description="The maximum number of lines. 0: all.")
     download: Boolean = Field(False, description="Return the whole log as a file.")
 
 
