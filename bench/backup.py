@@ -13,7 +13,9 @@ the data disk and with an empty disk of ``--large`` GiB.
 ``guests``: the write rate and latency of guests, with and without a backup of their disk. ``writing`` writes
 32 KiB at a time without a break, at the end of the disk, which the backup reads last. ``mixed`` reads and
 writes 16 KiB at random offsets, at most 146 times a second. ``without_pauses`` is a backup with ``--ionice
-6``.
+6``. A disk's speed drifts, so ``loss_percent`` compares each backup with the periods before and after it.
+``drift_percent`` is the difference between two such periods, and shows how exact the loss is. If it is
+large, as on most virtual machines, use ``--slow-disk``.
 
 ``first_write_ms``: the latency of a 4 KiB write that is the first in its 64 KiB block, without a guest or a
 reader. It is measured on the plain disk and through QEMU's copy-before-write filter.
@@ -28,6 +30,7 @@ import argparse
 import asyncio
 import contextlib
 import dataclasses
+import itertools
 import json
 import os
 import shutil
@@ -40,6 +43,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import psutil
+import slow_disk
 from boot_sectors import mixed_sector, writing_sector
 from figures import median, ratio, show
 
@@ -49,6 +53,7 @@ from guests_world import Lines, World, qemu_facts
 from saved_guest import News
 from scopes import Scopes
 
+from kvorum.backup.errors import BackupError
 from kvorum.backup.restore.restore import Restores
 from kvorum.backup.vzdump.defaults import BUILT_IN
 from kvorum.backup.vzdump.guest import GuestBackups
@@ -62,6 +67,8 @@ MIB, THREADS = 1 << 20, 2
 BLOCK_BYTES = 64 << 10
 DATA, LARGE, WRITING, MIXED, RESTORED = 100, 101, 102, 103, 104
 GUESTS = {"writing": WRITING, "mixed": MIXED}
+IONICE = {"with_backup": 7, "without_pauses": 6}
+SETTLE_S, ALONE_S = 3, 8
 DEFAULT, OURS = 3, 1
 """Compression levels of zstd."""
 _COPY = f'nbdcopy "$0" - | zstd -q -"$2" -T{THREADS} -o "$1" && sync "$1"'
@@ -122,7 +129,10 @@ class Bench:
         merged = {**BUILT_IN, "storage": "shared", "compress": "zstd", "zstd": THREADS, "ionice": ionice}
         log = Lines()
         with self.watched("backup of an empty disk" if vmid == LARGE else "backup"):
-            await self.jobs.run(BackupJob([vmid], BackupOptions.of(merged, THREADS), ""), log, "root@pam")
+            try:
+                await self.jobs.run(BackupJob([vmid], BackupOptions.of(merged, THREADS), ""), log, "root@pam")
+            except BackupError as error:
+                raise BackupError("\n".join(log.lines)) from error
         return max((self.world.root / "shared/dump").glob(f"vzdump-qemu-{vmid}-*.zst"))
 
     async def restore(self, archive: Path, format: str) -> None:
@@ -143,22 +153,35 @@ class Bench:
             source = f"nbd+unix:///virtio0?socket={point.disks['virtio0'].socket}"
             await run(_COPY, source, str(target), str(level))
 
-    async def guest(self, vmid: int, rounds: int) -> dict[str, dict[str, float]]:
-        """Measures a guest's writes, alternately with and without a backup."""
-        found: dict[str, list[Written]] = {"alone": [], "with_backup": [], "without_pauses": []}
+    async def guest(self, vmid: int, rounds: int) -> dict[str, object]:
+        """Measures a guest's writes during backups, and alone before and after each of them."""
+        found: dict[str, list[Written]] = {name: [] for name in IONICE}
+        losses: dict[str, list[float]] = {name: [] for name in IONICE}
         await self.node.manager.start(vmid)
-        await asyncio.sleep(5)
+        alone = [await self._alone(vmid)]
         for _ in range(rounds):
-            began = time.monotonic()
-            found["with_backup"].append(await self._written(vmid, self.back_up(vmid)))
-            found["alone"].append(await self._written(vmid, asyncio.sleep(time.monotonic() - began)))
-            found["without_pauses"].append(await self._written(vmid, self.back_up(vmid, ionice=6)))
-            print({name: each[-1] for name, each in found.items()}, file=sys.stderr)
+            for name, ionice in IONICE.items():
+                found[name].append(await self._written(vmid, self.back_up(vmid, ionice)))
+                alone.append(await self._alone(vmid))
+                before, during, after = alone[-2].mib_s, found[name][-1].mib_s, alone[-1].mib_s
+                losses[name].append(100 * (1 - during / ((before + after) / 2)))
+                print(f"{name}: {before:.2f}, {during:.2f}, {after:.2f} MiB/s", file=sys.stderr)
         await self.node.manager.stop(vmid)
-        return {
+        medians = {
             name: {field: median([getattr(each, field) for each in all]) for field in Written._fields}
-            for name, all in found.items()
+            for name, all in {"alone": alone, **found}.items()
         }
+        drift = [100 * abs(1 - b.mib_s / a.mib_s) for a, b in itertools.pairwise(alone)]
+        loss = {name: median(all) for name, all in losses.items()}
+        return {**medians, "loss_percent": loss, "drift_percent": median(drift)}
+
+    async def _alone(self, vmid: int) -> Written:
+        """Measures the guest's writes without a backup, after the disk has finished the last one's work."""
+        for archive in (self.world.root / "shared/dump").glob(f"vzdump-qemu-{vmid}-*"):
+            archive.unlink()
+        await asyncio.to_thread(os.sync)
+        await asyncio.sleep(SETTLE_S)
+        return await self._written(vmid, asyncio.sleep(ALONE_S))
 
     async def _written(self, vmid: int, work: Awaitable[object]) -> Written:
         """Measures the guest's writes while ``work`` runs."""
@@ -253,7 +276,7 @@ async def measure(
     bench = Bench(world)
     if group is not None:
         bench.node.manager.starter.resources = Scopes(group)
-    await bench.setup(data_mib, large_gib, (DATA, LARGE, WRITING, MIXED))
+    await bench.setup(data_mib, large_gib, [GUESTS[only]] if only else (DATA, LARGE, WRITING, MIXED))
     times: dict[str, list[float]] = {
         name: [] for name in ("backup", "nbdcopy", "same_level", "raw", "qcow2", "unzstd")
     }
@@ -303,10 +326,13 @@ def main() -> None:
     parser.add_argument("--large", type=int, default=64, help="GiB of the empty disk")
     parser.add_argument("--group", type=Path, help="a control group without others, with the controller cpu")
     parser.add_argument("--only", choices=GUESTS, help="measure only this guest's writes")
+    parser.add_argument("--slow-disk", action="store_true", help="use a disk with a fixed speed")
     given = parser.parse_args()
     if not shutil.which("nbdcopy"):
         sys.exit("nbdcopy is missing: install libnbd-bin")
-    with tempfile.TemporaryDirectory(dir="/var/tmp") as folder:
+    size_bytes = 10 * given.data * MIB
+    disk = slow_disk.mounted(size_bytes) if given.slow_disk else contextlib.nullcontext("/var/tmp")
+    with disk as top, tempfile.TemporaryDirectory(dir=top) as folder:
         asyncio.run(measure(Path(folder), given.rounds, given.data, given.large, given.group, given.only))
 
 

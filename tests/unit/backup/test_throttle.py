@@ -39,7 +39,8 @@ def backup(loss, busy=1.0, work_s=100, scratch=0):
 @pytest.mark.parametrize("loss", [0.1, 0.3, 0.6, 0.95])
 def test_a_busy_guest_loses_less_than_a_tenth(loss):
     lost, longer = backup(loss)
-    assert 0.03 < lost < 0.1 and longer <= 10
+    assert 0.03 < lost < 0.07, "the rest of the tenth is for saving old blocks"
+    assert longer <= 15.01
 
 
 def test_a_guest_that_gains_nothing_does_not_delay_the_backup():

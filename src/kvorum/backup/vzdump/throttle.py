@@ -23,7 +23,7 @@ WORK_S = 0.2
 BUSY = 0.2
 """A guest is busy if its writes take this fraction of the time. Otherwise it has time to catch up."""
 ALLOWED_LOSS = 0.05
-LONGEST_PAUSE_S = 9 * WORK_S
+LONGEST_PAUSE_S = 14 * WORK_S
 PROBE_EVERY = 25
 """If the backup does not slow down a busy guest, this is checked again after this many decisions."""
 MOST_PAUSED_S = 1800.0
