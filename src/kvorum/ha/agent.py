@@ -200,14 +200,15 @@ def may_end(agent: Agent, status: ManagerStatus, running: Collection[str]) -> bo
 def _mode(agent: Agent, status: ManagerStatus) -> Mode:
     if agent.leaving is not None:
         nowhere = NodeState.ONLINE not in status.nodes.values()  # as when the whole cluster shuts down
-        if agent.mode is Mode.MAINTENANCE and (nowhere or status.disarm is not None):
+        stays = agent.leaving is Leaving.RESTART and any(
+            each.node == agent.node and each.state not in _IDLE for each in status.resources.values()
+        )
+        if agent.mode is Mode.MAINTENANCE and (nowhere or stays or status.disarm is not None):
             return Mode.RESTART  # the guests can't move away, so they wait for this node
         return agent.mode
-    if agent.node in status.maintenance:
-        return Mode.MAINTENANCE
     if status.disarm is not None and not any(_counts_on(each) for each in status.resources.values()):
         return Mode.DISARM
-    return Mode.ACTIVE
+    return Mode.MAINTENANCE if agent.node in status.maintenance else Mode.ACTIVE
 
 
 def _counts_on(status: Status) -> bool:

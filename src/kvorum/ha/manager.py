@@ -97,6 +97,8 @@ def _node_state(round: Round, name: str, before: NodeState) -> NodeState:
         return NodeState.GONE
     maintenance = node.mode is Mode.MAINTENANCE
     if node.member:
+        if name in round.maintenance and node.mode in (Mode.MAINTENANCE, Mode.RESTART, Mode.DISARM):
+            return NodeState.MAINTENANCE  # it lasts while the LRM restarts or is disarmed, and after a reboot
         if before is NodeState.ONLINE and maintenance:
             return NodeState.MAINTENANCE
         return before if before is NodeState.MAINTENANCE and maintenance else NodeState.ONLINE
@@ -238,8 +240,12 @@ def _disarmed(round: Round) -> list[str]:
             round.change(sid, State.FREEZE)
         elif status.order is not None or status.seen:
             round.amend(sid, order=None, seen=False)  # the watchdogs no longer protect it
-    online = [node for name, node in round.facts.nodes.items() if round.online(name)]
-    if not round.disarm.complete and all(node.mode is Mode.DISARM for node in online):
+    up = [
+        node
+        for name, node in round.facts.nodes.items()
+        if node.member and round.nodes.get(name) in (NodeState.ONLINE, NodeState.MAINTENANCE)
+    ]
+    if not round.disarm.complete and all(node.mode is Mode.DISARM for node in up):
         round.disarm = type(round.disarm)(round.disarm.freeze, complete=True)
         round.say("disarm_complete")
     return []

@@ -161,7 +161,7 @@ class Round:
         """Return whether a node is a member again and may get resources from the next round on."""
         found = self.facts.nodes.get(node)
         there = found is not None and found.member and found.mode is not Mode.MAINTENANCE
-        return there and not self.online(node)
+        return there and self.nodes.get(node) not in (NodeState.ONLINE, NodeState.MAINTENANCE)
 
     def result(self, status: Status) -> Result | None:
         """Return the result of the present order if its LRM has reported it."""

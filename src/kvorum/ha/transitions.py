@@ -234,7 +234,7 @@ def _recovery(round: Round, sid: str, status: Status) -> None:
 
 def _freeze(round: Round, sid: str, status: Status) -> None:
     node = round.facts.nodes.get(status.node)
-    if node is not None and node.member and node.mode is Mode.ACTIVE:
+    if node is not None and node.member and node.mode in (Mode.ACTIVE, Mode.MAINTENANCE):
         round.change(sid, wanted(round, sid))
     else:
         round.wait(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from kvorum.ha.agent import Action, Agent, Job, Leaving, Policy, finish, leave, may_end, needs_lease, plan
-from kvorum.ha.model import Disarm, ManagerStatus, Mode, Resource, Result, State, Status
+from kvorum.ha.model import Disarm, ManagerStatus, Mode, NodeState, Resource, Result, State, Status
 
 SID = "vm:100"
 
@@ -95,3 +95,20 @@ def test_a_move_that_has_not_begun_does_not_keep_a_node_from_restarting() -> Non
     agent, jobs = plan(agent, status, HERE, [SID])
     assert [job.action for job in jobs] == [Action.STOP] and not agent.results
     assert plan(agent, status, HERE, [])[0].results == {"u": Result.IGNORED}
+
+
+def in_maintenance(state: State, **more: object) -> ManagerStatus:
+    return replace(record(state, **more), nodes={"n2": NodeState.ONLINE}, maintenance=frozenset({"n1"}))
+
+
+def test_a_node_in_maintenance_is_disarmed_like_any_other() -> None:
+    counted_on = replace(in_maintenance(State.STARTED, seen=True), disarm=Disarm(freeze=False))
+    assert plan(Agent("n1"), counted_on, HERE, [SID])[0].mode is Mode.MAINTENANCE
+    frozen = replace(in_maintenance(State.FREEZE), disarm=Disarm(freeze=True))
+    assert not needs_lease(plan(Agent("n1"), frozen, HERE, [SID])[0], frozen, [SID])
+
+
+def test_a_daemon_that_restarts_in_maintenance_has_the_remaining_guests_frozen() -> None:
+    agent = leave(Agent("n1", Mode.MAINTENANCE), Leaving.RESTART, Policy.CONDITIONAL)
+    assert plan(agent, in_maintenance(State.STARTED), HERE, [SID])[0].mode is Mode.RESTART
+    assert plan(agent, in_maintenance(State.STOPPED), HERE, [])[0].mode is Mode.MAINTENANCE

@@ -27,7 +27,7 @@ from kvorum.ha.daemons.lrm import Lrm, listening
 from kvorum.ha.heartbeat import Incarnation
 from kvorum.ha.lease import Lease
 from kvorum.ha.model import Disarm, ManagerStatus, Mode, State
-from kvorum.ha.orders import ArmOrder
+from kvorum.ha.orders import ArmOrder, MaintenanceOrder
 from kvorum.ha.reports import lrm_reports
 from kvorum.ha.timing import Timing
 from kvorum.interface import TaskLog
@@ -335,6 +335,22 @@ async def test_guests_are_protected_again_when_only_the_lrm_was_restarted(world:
                 await until(lambda: world.state() is State.STARTED)
                 await until(lambda: world.device.connections > 1 and world.device.said[-1] != "close")
                 assert world.guests.starts == 1
+
+
+async def test_an_lrm_that_ends_in_maintenance_leaves_its_guest_running_and_its_watchdog_disarmed(
+    world: World,
+) -> None:
+    async with world.running() as lrm:
+        await world.configure("vm: 100\n")
+        await until(lambda: world.guests.on == {100})
+        await give(world.store, MaintenanceOrder("n1", True), who="root@pam")
+        await until(lambda: lrm_reports(world.store)["n1"].mode is Mode.MAINTENANCE)
+        await lrm.leave()
+        assert world.state() is State.FREEZE
+        await until(lambda: world.device.said[-1] == "close")
+    async with world.running():
+        await until(lambda: world.state() is State.STARTED and world.device.connections == 2)
+        assert world.guests.starts == 1
 
 
 async def test_a_guest_outside_of_ha_is_left_alone(world: World) -> None:

@@ -5,7 +5,19 @@ from __future__ import annotations
 import pytest
 
 from kvorum.ha.manager import decide
-from kvorum.ha.model import ManagerStatus, Node, NodeState, Request, Resource, Result, State, Status, Stop
+from kvorum.ha.model import (
+    Disarm,
+    ManagerStatus,
+    Mode,
+    Node,
+    NodeState,
+    Request,
+    Resource,
+    Result,
+    State,
+    Status,
+    Stop,
+)
 from kvorum.ha.orders import OffOrder, ResourceOrder
 from kvorum.ha.round import Facts
 from kvorum.ha.rules import NodeAffinity, compile_rules
@@ -63,3 +75,37 @@ def test_an_order_to_stop_is_not_lost_while_a_guest_is_in_another_state_than_sta
     nodes = {name: Node(name) for name in ("n1", "n2")}
     facts = Facts(nodes, {"vm:1": Resource("vm:1", node="n1")}, orders=[ResourceOrder("vm:1", Stop(0))])
     assert decide(status, facts).requests == {"vm:1": Request.STOPPED}
+
+
+def test_a_frozen_guest_is_managed_again_on_a_node_in_maintenance() -> None:
+    status = ManagerStatus(
+        {"vm:1": Status(State.FREEZE, "n1", "1")}, {"n1": NodeState.MAINTENANCE}, frozenset({"n1"})
+    )
+    facts = Facts({"n1": Node("n1", mode=Mode.MAINTENANCE)}, {"vm:1": Resource("vm:1", node="n1")})
+    after = decide(status, facts).status.resources["vm:1"]
+    assert (after.state, after.seen) == (State.STARTED, False)
+
+
+@pytest.mark.parametrize("before", [NodeState.MAINTENANCE, NodeState.UNKNOWN])
+@pytest.mark.parametrize("mode", [Mode.MAINTENANCE, Mode.RESTART, Mode.DISARM])
+def test_no_guest_returns_to_a_node_before_its_maintenance_ends(before: NodeState, mode: Mode) -> None:
+    away = Status(State.STARTED, "n2", "1", maintenance_node="n1")
+    status = ManagerStatus({"vm:1": away}, {"n1": before, "n2": NodeState.ONLINE}, frozenset({"n1"}))
+    nodes = {"n1": Node("n1", mode=mode), "n2": Node("n2")}
+    assert decide(status, Facts(nodes, {"vm:1": Resource("vm:1", node="n2")})).status.resources == {
+        "vm:1": away
+    }
+
+
+@pytest.mark.parametrize(
+    ("node", "complete"),
+    [
+        (Node("n1", mode=Mode.MAINTENANCE), False),
+        (Node("n1", mode=Mode.DISARM), True),
+        (Node("n1", member=False, mode=Mode.MAINTENANCE), True),
+    ],
+)
+def test_disarming_waits_for_a_node_in_maintenance_that_is_up(node: Node, complete: bool) -> None:
+    status = ManagerStatus({}, {"n1": NodeState.MAINTENANCE}, frozenset({"n1"}), Disarm(freeze=True))
+    facts = Facts({"n1": node, "n2": Node("n2", mode=Mode.DISARM)}, {})
+    assert decide(status, facts).status.disarm == Disarm(freeze=True, complete=complete)
