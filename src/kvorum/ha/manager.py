@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from kvorum.ha import balance, transitions
-from kvorum.ha.model import MOVING, ManagerStatus, Mode, Move, NodeState, Request, State, Status, Stop
+from kvorum.ha.model import MOVING, ManagerStatus, Mode, Move, NodeState, Request, Result, State, Status, Stop
 from kvorum.ha.orders import ArmOrder, MaintenanceOrder, OffOrder, Order, ResourceOrder
 from kvorum.ha.placement import Board
 from kvorum.ha.round import Decisions, Facts, Round
@@ -121,6 +121,9 @@ def _see_resources(round: Round) -> None:
         if resource.request is Request.IGNORED:
             if status is not None:
                 _drop(round, sid, "ignored")
+        elif not resource.node:  # the guest has no configuration
+            if status is not None and round.result(status) is Result.WRONG_NODE:  # and it does not run
+                _drop(round, sid, "no_config")
         elif status is None:
             start = resource.request is Request.STARTED
             round.number += 1

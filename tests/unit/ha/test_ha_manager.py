@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from kvorum.ha.agent import Agent, plan
 from kvorum.ha.manager import decide
 from kvorum.ha.model import (
     Disarm,
@@ -109,3 +110,25 @@ def test_disarming_waits_for_a_node_in_maintenance_that_is_up(node: Node, comple
     status = ManagerStatus({}, {"n1": NodeState.MAINTENANCE}, frozenset({"n1"}), Disarm(freeze=True))
     facts = Facts({"n1": node, "n2": Node("n2", mode=Mode.DISARM)}, {})
     assert decide(status, facts).status.disarm == Disarm(freeze=True, complete=complete)
+
+
+def test_a_resource_without_a_guest_waits_for_its_configuration() -> None:
+    nodes = {"n1": Node("n1")}
+    decided = decide(ManagerStatus(), Facts(nodes, {"vm:1": Resource("vm:1")}))
+    assert (decided.status.resources, decided.takeovers) == ({}, ())
+    assert "fence_begin" not in [event.kind for event in decided.events]
+    found = decide(decided.status, Facts(nodes, {"vm:1": Resource("vm:1", node="n1")}))
+    assert found.status.resources["vm:1"].state is State.STARTED
+
+
+@pytest.mark.parametrize("state", [State.STARTED, State.REQUEST_STOP])
+@pytest.mark.parametrize("runs", [True, False])
+def test_the_manager_comes_to_rest_when_a_configuration_has_gone(state: State, runs: bool) -> None:
+    status, resources = ManagerStatus({"vm:1": Status(state, "n1", "u")}), {"vm:1": Resource("vm:1")}
+    records = []
+    for _ in range(3):
+        agent, _ = plan(Agent("n1"), status, resources, ["vm:1"] if runs else [])
+        status = decide(status, Facts({"n1": Node("n1", results=agent.results)}, resources)).status
+        records.append(status)
+    assert records[-1] == records[-2]
+    assert ("vm:1" in status.resources) is runs
