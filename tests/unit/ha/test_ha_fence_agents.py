@@ -71,6 +71,17 @@ async def test_a_level_works_only_if_all_its_devices_do(tmp_path: Path, strip: S
         await fence_agents.switch(store, "n3", "off")
 
 
+async def test_a_node_is_switched_on_at_every_level(tmp_path: Path, strip: Strip) -> None:
+    store = await configured(tmp_path, ("bmc", "n2", 1), ("strip", "n3", 2))
+    strip.stuck.add("n2")
+    assert await fence_agents.switch(store, "n3", "off") == "strip"
+    assert await fence_agents.switch(store, "n3", "on") == "strip"
+    await fence_agents.switch(store, "n3", "off")
+    strip.stuck.clear()
+    await fence_agents.switch(store, "n3", "on")
+    assert strip.on == {"n2", "n3"}
+
+
 async def test_the_state_is_asked_for_and_no_password_is_repeated(tmp_path: Path, strip: Strip) -> None:
     store = await configured(tmp_path, ("bmc", "n3", 1))
     await store.write(fence_agents.secret_path("bmc"), "password=hush\n")

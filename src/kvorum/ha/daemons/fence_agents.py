@@ -36,19 +36,25 @@ def devices_of(store: Store, node: str) -> list[list[FenceDevice]]:
 async def switch(store: Store, node: str, action: str) -> str:
     """Switch a node ``off`` or ``on``, and return the devices that did it.
 
-    Raises ``KvorumError`` with the errors of all levels if no level succeeded.
+    ``off`` ends with the first level that succeeds. ``on`` goes through all levels in reverse order, because
+    any of them may have cut the power. Raises ``KvorumError`` with all errors if no level succeeded.
     """
-    failures = []
-    for level in devices_of(store, node):
+    found = devices_of(store, node)
+    switched, failures = list[str](), list[str]()
+    for level in found if action == "off" else reversed(found):
         done = await asyncio.gather(*(run(store, each, action) for each in level), return_exceptions=True)
         failed = [each for each in done if isinstance(each, BaseException)]
         for each in failed:
             if not isinstance(each, KvorumError):
                 raise each
         if not failed:
-            return ", ".join(each.id for each in level)
+            switched += [each.id for each in level]
+            if action == "off":
+                break
         failures += [str(each) for each in failed]
-    raise KvorumError(" ".join(failures) or f"node {node} has no fence device")
+    if not switched:
+        raise KvorumError(" ".join(failures) or f"node {node} has no fence device")
+    return ", ".join(switched)
 
 
 async def power_state(store: Store, device: FenceDevice) -> str:
