@@ -80,6 +80,7 @@ async def devices(ctx: Context, p: NoParameters) -> list[Row]:
 async def set_device(ctx: Context, p: Device) -> None:
     """Add a device that switches a node off, or change it."""
     store, given = ctx.store, settings(p, *_SETTINGS)
+    emptied = [name for name, value in (("options", p.options), ("comment", p.comment)) if value == ""]
     if p.node is not None:
         check_node(p.node, store.membership.nodes)
     if p.password is not None and not p.password.isprintable():
@@ -89,7 +90,7 @@ async def set_device(ctx: Context, p: Device) -> None:
         file = read_file(store, FENCING)
         known = any(section.id == p.device for section in file.file.sections)
         if known:
-            new = file.changed(p.device, given)
+            new = file.changed(p.device, given, emptied)
         elif missing := [name for name in ("node", "agent") if name not in given]:
             raise ParameterError(dict.fromkeys(missing, "it is required for a new device"))
         else:
