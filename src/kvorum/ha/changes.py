@@ -18,7 +18,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.ha import config, status_file
 from kvorum.ha.config import GROUPS, RESOURCES, RULES, HaFile
 from kvorum.ha.model import ManagerStatus, Resource
-from kvorum.ha.orders import Order, render_order
+from kvorum.ha.orders import ArmOrder, Order, render_order
 from kvorum.ha.rules import Constraints, NodeAffinity, compile_rules, group_rules
 from kvorum.store import Expect, File, Operation, Store, Write, expect_digest, revise
 
@@ -105,6 +105,17 @@ def forget(files: Draft, sid: str, *, purge: bool = True) -> None:
             files.rules = files.rules.changed(section.id, {"resources": left})
         else:
             files.rules = files.rules.removed(section.id)
+
+
+def need_armed(store: Store, what: str) -> None:
+    """Raise ``KvorumError`` if HA is disarmed and no order to arm it is waiting.
+
+    The manager would drop an order to do ``what``, such as ``move vm:100``.
+    """
+    file = store.read(COMMANDS)
+    arming = file is not None and render_order(ArmOrder(None)) in file.text.splitlines()
+    if read_status(store).disarm is not None and not arming:
+        raise KvorumError(f"Can't {what} while HA is disarmed; run 'ha-manager crm-command arm-ha' first.")
 
 
 async def give(store: Store, order: Order, *, who: str) -> None:

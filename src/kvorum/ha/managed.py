@@ -13,7 +13,7 @@ from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.memo import Memo
 from kvorum.guests.high_availability import HighAvailability, Wanted
 from kvorum.ha import config, status_file
-from kvorum.ha.changes import Draft, change, forget, give, read_status
+from kvorum.ha.changes import Draft, change, forget, give, need_armed, read_status
 from kvorum.ha.config import RESOURCES, HaFile
 from kvorum.ha.model import ManagerStatus, Move, Request, Resource, State, Stop, sid_of, vmid_of
 from kvorum.ha.moves import ask_to_move
@@ -51,6 +51,9 @@ class ManagedGuests(HighAvailability):
         record = read_status(store)
         if not looked_after(resource, record):
             return None
+        if wanted.action != "start":  # a requested start is kept until HA is armed
+            verb = "shut down" if wanted.action == "shutdown" else wanted.action
+            need_armed(store, f"{verb} VM {wanted.vmid}")
         if wanted.action == "start" and (status := record.resources.get(sid)) and status.state is State.ERROR:
             raise KvorumError(
                 f"HA stopped trying to run {sid} after an error. Find out why it failed, then disable it "

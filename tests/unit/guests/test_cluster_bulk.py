@@ -12,7 +12,7 @@ from typing import Any
 import guests_world
 import pytest
 
-from kvorum.core.errors import ParameterError, PermissionDenied, Unreachable
+from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied, Unreachable
 from kvorum.guests.high_availability import HighAvailability, Wanted
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods import cluster_bulk
@@ -164,6 +164,20 @@ async def test_every_bulk_action_leaves_a_guest_under_ha_to_ha(
     assert (await daemons.bulk(action, {"vms": "100", **given}))[0] == "OK"
     assert daemons.ha.asked == [(request_to_ha, 100, given.get("target", ""))]
     assert daemons.states() == before
+
+
+async def test_a_guest_that_ha_refuses_does_not_keep_the_others_running(
+    daemons: Daemons, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse_100(wanted: Wanted) -> None:
+        if wanted.vmid == 100:
+            raise KvorumError("HA is disarmed")
+
+    await daemons.world.shared.write("nodes/n1/qemu-server/103.conf", SMALL)
+    await daemons.bulk("start", {"vms": "100,103"})
+    monkeypatch.setattr(daemons.ha, "work", refuse_100)
+    assert (await daemons.bulk("stopall", {"timeout": "0"}))[0].startswith("WARNINGS")
+    assert [each.vmid for each in daemons.world.nodes["n1"].manager.all_running()] == [100]
 
 
 async def test_a_guest_under_ha_is_suspended_and_resumed_without_ha(daemons: Daemons) -> None:

@@ -95,6 +95,16 @@ async def test_all_other_guests_are_started_by_hand(store: MemoryStore, case: st
     assert ManagedGuests(store).work(Wanted("start", vmid, "root@pam")) is None
 
 
+@pytest.mark.parametrize("action", ["stop", "shutdown", "migrate"])
+async def test_a_frozen_guest_takes_no_order_until_ha_is_armed(store: MemoryStore, action: Action) -> None:
+    await store.write("ha/manager_status", json.dumps({"disarm": {"mode": "freeze"}}))
+    wanted = Wanted(action, 100, "root@pam", target="n2")
+    with pytest.raises(KvorumError, match=f"Can't {action.replace('shutdown', 'shut down')} VM 100 while HA"):
+        ManagedGuests(store).work(wanted)
+    await store.write("ha/crm_commands", "arm-ha\n")
+    assert ManagedGuests(store).work(wanted) is not None
+
+
 async def test_a_guest_leaves_ha_when_it_is_destroyed_and_only_then(store: MemoryStore) -> None:
     guests = ManagedGuests(store)
     with pytest.raises(Conflict, match="VM 100 is managed by HA"):

@@ -312,6 +312,43 @@ async def test_a_group_is_kept_while_a_resource_is_in_it(api: Api) -> None:
     assert api.text("ha/groups.cfg").strip() == ""
 
 
+@pytest.mark.parametrize("mode", ["freeze", "ignore"])
+@pytest.mark.parametrize(
+    ("path", "given"),
+    [
+        ("resources/100/migrate", {"node": "n2"}),
+        ("resources/100/relocate", {"node": "n2"}),
+        ("/kvorum/cluster/ha/resources/100/stop", {"timeout": 0}),
+        ("/kvorum/cluster/ha/maintenance", {"node": "n2", "enable": 1}),
+    ],
+)
+async def test_an_order_that_disarmed_ha_would_drop_is_refused(
+    api: Api, mode: str, path: str, given: dict[str, object]
+) -> None:
+    await api("POST", "resources", sid="100")
+    await daemons(api.store)
+    await api.store.write("ha/manager_status", json.dumps({"disarm": {"mode": mode}}))
+    with pytest.raises(KvorumError, match="while HA is disarmed"):
+        await api("POST", path, **given)
+    assert api.text("ha/crm_commands") == ""
+
+
+async def test_a_confirmation_is_refused_while_ha_is_disarmed_unless_disarming_waits_for_it(api: Api) -> None:
+    async def confirm(state: str) -> None:
+        record = {"disarm": {"mode": "freeze"}, "service_status": {"vm:100": {"state": state, "node": "n3"}}}
+        await api.store.write("ha/manager_status", json.dumps(record))
+        await api("POST", "/kvorum/cluster/ha/fence-confirm", node="n3")
+
+    await daemons(api.store)
+    members = list(membership(1, 1, 1).members)
+    members[2] = replace(members[2], online=False)
+    api.store.set_membership(replace(api.store.membership, members=tuple(members)))
+    with pytest.raises(KvorumError, match="while HA is disarmed"):
+        await confirm("freeze")
+    await confirm("fence")
+    assert api.text("ha/crm_commands") == "fence-confirm n3\n"
+
+
 async def test_orders_wait_for_the_manager_in_their_order(api: Api) -> None:
     await api("POST", "resources", sid="100")
     with pytest.raises(KvorumError, match="No HA daemon runs in the cluster"):

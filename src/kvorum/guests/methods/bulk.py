@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 
 from pydantic import BeforeValidator, Field
 
-from kvorum.core.errors import ParameterError, PermissionDenied
+from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.guests.high_availability import Wanted, high_availability
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.lifecycle.ordered import (
@@ -196,7 +196,11 @@ async def _ask_ha(
     """Ask HA to start or stop the guests that it manages. Returns the ids of the other guests."""
     others = []
     for vmid in vmids:
-        work = high_availability(ctx).work(Wanted(action, vmid, ctx.identity.name, timeout))
+        try:
+            work = high_availability(ctx).work(Wanted(action, vmid, ctx.identity.name, timeout))
+        except KvorumError as error:
+            log.warn(f"VM {vmid}: {error}")
+            continue
         if work is None:
             others.append(vmid)
         else:

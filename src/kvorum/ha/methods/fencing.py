@@ -8,11 +8,12 @@ from typing import NotRequired, TypedDict
 from pydantic import Field
 
 from kvorum.core.errors import KvorumError, ParameterError, check_node
-from kvorum.ha.changes import give, read_file
+from kvorum.ha.changes import give, need_armed, read_file, read_status
 from kvorum.ha.config import FENCING, fence_devices
 from kvorum.ha.daemons.fence_agents import devices_of, power_state, secret_path
 from kvorum.ha.fence_devices import FenceDevice
 from kvorum.ha.methods.models import AUDIT, CHANGE, ConfigId, OneLine, Row, row, settings
+from kvorum.ha.model import State
 from kvorum.ha.orders import OffOrder
 from kvorum.ha.reports import need_daemons
 from kvorum.interface import Command, Context, NodeName, NoParameters, Parameters, RootOnly, method
@@ -159,4 +160,7 @@ async def confirm_off(ctx: Context, p: LostNode) -> None:
     check_node(p.node, ctx.store.membership.nodes)
     if ctx.store.membership.is_online(p.node):
         raise KvorumError(f"Node '{p.node}' is online. Only a lost node can be confirmed to be off.")
+    statuses = read_status(ctx.store).resources.values()
+    if not any(each.node == p.node and each.state is State.FENCE for each in statuses):
+        need_armed(ctx.store, f"confirm that node '{p.node}' is off")  # only a fencing that has begun goes on
     await give(ctx.store, OffOrder(p.node), who=ctx.identity.name)

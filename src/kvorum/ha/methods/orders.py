@@ -7,7 +7,7 @@ from typing import Literal, NotRequired, TypedDict
 from pydantic import Field
 
 from kvorum.core.errors import check_node
-from kvorum.ha.changes import give, read
+from kvorum.ha.changes import give, need_armed, read
 from kvorum.ha.methods.models import CHANGE, ResourcePath
 from kvorum.ha.model import Disarm, Move, State, Stop
 from kvorum.ha.moves import ask_to_move
@@ -101,6 +101,7 @@ async def stop(ctx: Context, p: StopParameters) -> None:
     """Request the stop of a resource; its requested state becomes 'stopped'."""
     read(ctx.store).resources.find(p.sid)
     need_daemons(ctx.store)
+    need_armed(ctx.store, f"stop {p.sid}")
     await give(ctx.store, ResourceOrder(p.sid, Stop(p.timeout)), who=ctx.identity.name)
 
 
@@ -115,6 +116,8 @@ async def maintenance(ctx: Context, p: Maintenance) -> None:
     """Request that all resources leave a node, or that they return."""
     check_node(p.node, ctx.store.membership.nodes)
     need_daemons(ctx.store)
+    if p.enable:
+        need_armed(ctx.store, f"begin the maintenance of node '{p.node}'")
     await give(ctx.store, MaintenanceOrder(p.node, p.enable), who=ctx.identity.name)
 
 
@@ -146,6 +149,7 @@ async def _move(ctx: Context, p: Target, how: State) -> Moving:
     check_node(p.node, ctx.store.membership.nodes)
     read(ctx.store).resources.find(p.sid)
     need_daemons(ctx.store)
+    need_armed(ctx.store, f"move {p.sid}")
     found = await ask_to_move(ctx.store, p.sid, Move(how, p.node), who=ctx.identity.name)
     answer = Moving({"sid": p.sid, "requested-node": p.node})
     if found.blocking:
