@@ -9,13 +9,16 @@ from kvorum.core.errors import KvorumError
 from kvorum.guests.hibernate.state import SUSPENDED
 from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.methods.transport import cluster_transport
 from kvorum.guests.migration.options import MigrationOptions
+from kvorum.guests.volumes.references import named
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import Peers, Services, TaskLog
 from kvorum.replication.failover_disks import Failovers
 from kvorum.replication.jobs import jobs
 from kvorum.replication.runner import Runner
-from kvorum.storage import Storages
+from kvorum.storage import Storages, UsedStorage, rate_kib_s
+from kvorum.store.options import cluster_option
 
 STOP_S = 60
 """Seconds that a guest has to shut down if its ``startup`` option has no ``down`` value."""
@@ -80,8 +83,16 @@ class NodeGuests:
         from kvorum.guests.migration.source import Migration, Services  # only needed for a migration
 
         online = self._manager.running(vmid) is not None
+        transport = cluster_transport(self._manager.store)
         options = MigrationOptions(
-            vmid=vmid, target=target, online=online, with_local_disks=True, who="root@pam"
+            vmid=vmid,
+            target=target,
+            online=online,
+            with_local_disks=True,
+            rate_kib_s=self._rate_kib_s(vmid),
+            secure=transport.get("type", "secure") == "secure",
+            network=transport.get("network", ""),
+            who="root@pam",
         )
         parts = Services(
             self._manager,
@@ -94,3 +105,11 @@ class NodeGuests:
             await until_gone(self._manager, vmid)
         except KvorumError as error:
             log.warn(str(error))
+
+    def _rate_kib_s(self, vmid: int) -> int:
+        """Return the speed limit of a migration: that of the storages that are copied, or the cluster's."""
+        config, storages = self._manager.registry.config(vmid), self._services.get(Storages).config()
+        used = [storages.get(each.volume.storage) for each in named(config) if not each.snapshot]
+        limits = [each.options.get("bwlimit", "") for each in used if not each.shared] or [""]
+        cluster = cluster_option(self._manager.store, "bwlimit")
+        return rate_kib_s("migration", None, cluster, [UsedStorage(each, exceeds=False) for each in limits])

@@ -1,0 +1,46 @@
+"""Tests how HA acts on the guests of its node."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+from stand_ins import Lines
+
+from kvorum.core.paths import Paths
+from kvorum.guests import GuestManager, config_path
+from kvorum.guests.migration import departure, source
+from kvorum.guests.qemu.host_resources import PlainHostResources
+from kvorum.guests.volumes.unfinished import Unfinished
+from kvorum.ha.daemons.node_guests import NodeGuests
+from kvorum.interface import Peers, Services
+from kvorum.storage import Storages
+from kvorum.store.memory import MemoryStore
+
+
+@pytest.mark.parametrize(("storage", "rate"), [("slow", 300), ("nas", 5000)])
+async def test_a_migration_follows_the_options_of_the_cluster_and_the_storages(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, storage: str, rate: int
+) -> None:
+    store, services = MemoryStore("n1"), Services()
+    await store.write(
+        "datacenter.cfg", "migration: insecure,network=198.51.100.0/24\nbwlimit: migration=5000\n"
+    )
+    limit = "\tbwlimit migration=300\n"
+    await store.write(
+        "storage.cfg", f"dir: slow\n\tpath /a\n{limit}\ndir: nas\n\tpath /b\n\tshared 1\n{limit}"
+    )
+    await store.write(config_path("n1", 100), f"scsi0: {storage}:100/vm-100-disk-0.qcow2\n")
+    starter = SimpleNamespace(resources=PlainHostResources())
+    services.add(GuestManager, GuestManager(store, starter))  # type: ignore[arg-type]
+    services.add(Storages, Storages(store, Paths.under(tmp_path)))
+    services.add(Peers, Mock())
+    services.add(Unfinished, Mock())
+    migration = Mock(return_value=AsyncMock())
+    monkeypatch.setattr(source, "Migration", migration)
+    monkeypatch.setattr(departure, "until_gone", AsyncMock())
+    await NodeGuests(services).migrate(100, "n2", Lines())
+    options = migration.call_args.args[1]
+    assert (options.network, options.secure, options.rate_kib_s) == ("198.51.100.0/24", False, rate)
