@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec import structs
 
 from kvorum.core.errors import KvorumError, NoQuorum
 from kvorum.core.paths import Paths
@@ -399,6 +400,18 @@ async def test_the_watchdog_stays_armed_until_the_store_confirms_that_ha_is_disa
         monkeypatch.setattr(world.store, "transact", transact)
         await until(lambda: world.device.said[-1] == "close")
         assert world.guests.on == {100}
+
+
+async def test_a_node_without_quorum_stays_armed_for_a_guest_that_has_to_start(world: World) -> None:
+    async with world.running():
+        await world.configure("vm: 100\n")
+        await until(lambda: world.guests.on == {100})
+        world.store.set_membership(structs.replace(world.store.membership, quorate=False))
+        world.guests.fails = True
+        world.guests.change(100, False)
+        before = len(world.device.said)
+        await until(lambda: len(world.device.said) > before + 5)
+        assert "close" not in world.device.said
 
 
 async def test_after_arming_a_guest_counts_as_protected_only_with_a_watchdog(world: World) -> None:
