@@ -311,3 +311,14 @@ async def test_an_overwritten_guest_may_already_be_in_its_pool(tmp_path: Path) -
     await world.store.write("user.cfg", "pool:web::100::\n")
     await world.restore(force=True, pool="web")
     assert world.config().name == "web01" and read_users(world.store).pools["web"].vms == {100}
+
+
+async def test_force_does_not_overwrite_a_guest_that_was_created_after_the_check(tmp_path: Path) -> None:
+    world = World(tmp_path / "world")
+    await world.setup()
+    await world.store.write("user.cfg", "pool:mine::::\n")
+    work = await overwrite(world, {("/pool/mine", "VM.Allocate")}, pool="mine")
+    await world.store.write(config_path(100), "name: theirs\n")
+    with pytest.raises(GuestError, match="VM 100 already exists"):
+        await work.run(world.log)
+    assert world.config().name == "theirs"

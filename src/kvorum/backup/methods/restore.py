@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from pydantic import Field
 
 from kvorum.backup.restore.restore import Prepared, Restores
@@ -64,6 +66,8 @@ class RestoreWork(Restoring):
 
     async def work(self, ctx: Context, options: RestoreOptions) -> Work:
         _check_vm(ctx, options)
+        if ctx.service(GuestManager).registry.owner(options.vmid) is None:
+            options = replace(options, force=False)  # the rights were checked for a new VM only
         archive = await find_archive(ctx, options.archive)
         prepared = await self._restores.prepare(options, archive, mac_prefix(ctx))
         check_content(ctx, prepared, options.vmid)
