@@ -322,3 +322,13 @@ async def test_force_does_not_overwrite_a_guest_that_was_created_after_the_check
     with pytest.raises(GuestError, match="VM 100 already exists"):
         await work.run(world.log)
     assert world.config().name == "theirs"
+
+
+async def test_the_right_to_back_up_does_not_start_the_guest(tmp_path: Path) -> None:
+    world = World(tmp_path / "world")
+    await world.setup(guest=True)
+    operator = ("/vms/100", "VM.Backup")
+    with pytest.raises(PermissionDenied, match=r"/vms/100, VM.PowerMgmt"):
+        await overwrite(world, {operator}, start=True)
+    await overwrite(world, {operator, ("/vms/100", "VM.PowerMgmt")}, start=True)
+    await overwrite(world, {operator, ("/vms/100", "VM.Allocate")}, start=True)

@@ -115,13 +115,15 @@ async def find_archive(ctx: Context, archive: str) -> Archive:
 def _check_vm(ctx: Context, options: RestoreOptions) -> None:
     """Check the right to make or overwrite the VM.
 
-    Whoever may back up a VM may also restore it, but needs the usual rights to change settings on the way.
+    Whoever may back up a VM may also restore it, but needs the usual rights to change or start it.
     """
     registry, path = ctx.service(GuestManager).registry, f"/vms/{options.vmid}"
     there = registry.exists(options.vmid)
     if there and not options.pool and ctx.allowed(path, "VM.Backup"):
         if options.changes and not ctx.allowed(path, "VM.Allocate"):
             check_change(ctx, options.changes, (), registry.config(options.vmid))
+        if options.start and not (ctx.allowed(path, "VM.Allocate") or ctx.allowed(path, "VM.PowerMgmt")):
+            raise PermissionDenied(f"Permission check failed ({path}, VM.PowerMgmt)")
     else:
         check_place(ctx, options.vmid, options.pool or None)
         if there and options.force:
