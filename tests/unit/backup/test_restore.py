@@ -332,3 +332,13 @@ async def test_the_right_to_back_up_does_not_start_the_guest(tmp_path: Path) -> 
         await overwrite(world, {operator}, start=True)
     await overwrite(world, {operator, ("/vms/100", "VM.PowerMgmt")}, start=True)
     await overwrite(world, {operator, ("/vms/100", "VM.Allocate")}, start=True)
+
+
+async def test_a_guest_of_another_pool_is_refused_before_it_is_overwritten(tmp_path: Path) -> None:
+    world = World(tmp_path / "world")
+    await world.setup(guest=True)
+    await world.store.write("user.cfg", "pool:web::100::\npool:mine::::\n")
+    before = world.texts
+    with pytest.raises(KvorumError, match="pool 'web'"):
+        await world.restore(force=True, pool="mine")
+    assert world.texts == before

@@ -124,6 +124,11 @@ class Restores:
         """Return the guest to overwrite, if any. Raises ``KvorumError`` if the VM id can't be used."""
         vmid = options.vmid
         self._manager.check_quorum()
+        for name, pool in read_users(self._registry.store).pools.items():
+            if vmid in pool.vms and options.pool not in ("", name):
+                raise GuestError(
+                    f"VM {vmid} already belongs to pool '{name}'; remove it there, or leave out --pool"
+                )
         if (owner := self._registry.owner(vmid)) is None:
             self._manager.check_unused(vmid)
             return None
