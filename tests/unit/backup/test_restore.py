@@ -22,6 +22,7 @@ from kvorum.backup.restore.restore import Restores
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.guests import GuestManager
 from kvorum.guests.errors import GuestError
+from kvorum.guests.high_availability import HighAvailability, Wanted
 from kvorum.guests.methods.configuration import create
 from kvorum.guests.methods.settings import CreateParameters
 from kvorum.guests.restoring import RestoreOptions, Restoring
@@ -267,7 +268,9 @@ async def test_a_guest_is_created_from_a_backup_with_settings_of_ones_own(tmp_pa
     assert world.config().memory_mib == 96
 
 
-async def overwrite(world: World, rights: set[tuple[str, str]], **options: Any) -> Work:
+async def overwrite(
+    world: World, rights: set[tuple[str, str]], ha: HighAvailability | None = None, **options: Any
+) -> Work:
     """Asks to overwrite VM 100, as a user who may read the backup and has these other rights."""
     name = "vzdump-qemu-104-2026_03_13-21_00_04.vma.zst"
     text = (world.store.read("storage.cfg") or pytest.fail("gone")).text
@@ -278,6 +281,7 @@ async def overwrite(world: World, rights: set[tuple[str, str]], **options: Any) 
     services = Services()
     services.add(GuestManager, world.node.manager)
     services.add(Storages, world.node.storages)
+    services.add(HighAvailability, ha or HighAvailability())
     given = NEEDED - {("/vms/100", "VM.Allocate")} | rights
     ctx = Context(world.node.store, services, Identity("owner@pve"), Rights(given))
     wish = RestoreOptions(100, f"local:backup/{name}", storage="other", force=True, **options)
@@ -342,3 +346,26 @@ async def test_a_guest_of_another_pool_is_refused_before_it_is_overwritten(tmp_p
     with pytest.raises(KvorumError, match="pool 'web'"):
         await world.restore(force=True, pool="mine")
     assert world.texts == before
+
+
+@pytest.mark.parametrize("managed", [False, True])
+async def test_an_overwritten_guest_is_started_by_ha_if_ha_manages_it(
+    tmp_path: Path, managed: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world, started = World(tmp_path / "world"), []
+    await world.setup(guest=True)
+
+    class Managing(HighAvailability):
+        def work(self, wanted: Wanted) -> Work | None:
+            async def ask(log: object) -> None:
+                started.append(wanted)
+
+            return Work("hastart", "100", ask) if managed else None
+
+    async def start(vmid: int, **_: object) -> None:
+        started.append(Wanted("start", vmid, "directly"))
+
+    monkeypatch.setattr(world.node.manager, "start", start)
+    work = await overwrite(world, {("/vms/100", "VM.Allocate")}, Managing(), start=True)
+    await work.run(world.log)
+    assert started == [Wanted("start", 100, "owner@pve" if managed else "directly")]

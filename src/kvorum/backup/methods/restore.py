@@ -12,6 +12,7 @@ from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestManager
 from kvorum.guests.config.drives import content
+from kvorum.guests.high_availability import high_availability
 from kvorum.guests.methods.cluster_options import mac_prefix
 from kvorum.guests.methods.configuration import check_place
 from kvorum.guests.methods.parameters import GuestPath
@@ -74,7 +75,9 @@ class RestoreWork(Restoring):
         rate = rate_kib_s(ctx, "restore", options.rate_kib_s, prepared.storages)
 
         async def run(log: TaskLog) -> None:
-            await self._restores.make(prepared, rate_kib_s=rate, who=ctx.identity.name, log=log)
+            await self._restores.make(
+                prepared, rate_kib_s=rate, who=ctx.identity.name, log=log, ha=high_availability(ctx)
+            )
 
         return Work("qmrestore", str(options.vmid), run)
 

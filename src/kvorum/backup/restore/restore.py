@@ -28,6 +28,7 @@ from kvorum.guests import GuestConfig, GuestError, GuestManager
 from kvorum.guests.cloudinit import CloudInit
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import free_key, is_own
+from kvorum.guests.high_availability import HighAvailability, Wanted
 from kvorum.guests.lifecycle.destroy import Removal
 from kvorum.guests.point_in_time import storage_daemon
 from kvorum.guests.restoring import RestoreOptions
@@ -84,8 +85,16 @@ class Restores:
         )  # fmt: skip
         return Prepared(options, archive, plan, self._targets(options, plan))
 
-    async def make(self, prepared: Prepared, *, rate_kib_s: int = 0, who: str, log: TaskLog) -> None:
-        """Restore the guest. Raises ``KvorumError``.
+    async def make(
+        self,
+        prepared: Prepared,
+        *,
+        rate_kib_s: int = 0,
+        who: str,
+        log: TaskLog,
+        ha: HighAvailability | None = None,
+    ) -> None:
+        """Restore the guest. If ``ha`` manages it, the start is left to HA. Raises ``KvorumError``.
 
         An error before the configuration is replaced leaves everything as it was. The firewall rules, the
         pool and the start follow that step, so the guest stays restored if one of them fails.
@@ -118,7 +127,10 @@ class Restores:
         if options.pool and (pool is None or vmid not in pool.vms):
             await put_in_pool(self._registry.store, options.pool, vmid, who=who)
         if options.start and not options.live:
-            await self._manager.start(vmid, say=log.line)
+            if ha is not None and (request := ha.work(Wanted("start", vmid, who))) is not None:
+                await request.run(log)
+            else:
+                await self._manager.start(vmid, say=log.line)
 
     async def _check_place(self, options: RestoreOptions) -> GuestConfig | None:
         """Return the guest to overwrite, if any. Raises ``KvorumError`` if the VM id can't be used."""
