@@ -181,6 +181,8 @@ class Scheduler:
                 await self._start(job)
             except (KvorumError, ValueError) as error:
                 log.error("job '%s' of type %s could not start: %s", job.id, self._type, error)
+            except Exception:
+                log.exception("job '%s' of type %s could not start", job.id, self._type)
 
     async def _watch(self, changed: asyncio.Event) -> None:
         async for change in self._store.watch(FILE):

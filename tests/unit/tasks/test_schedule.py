@@ -146,3 +146,19 @@ async def test_a_shared_run_waits_for_quorum() -> None:
     store.set_membership(whole)
     await scheduler.look(NIGHT + HOUR)
     assert started == ["a"]
+
+
+async def test_an_unexpected_error_of_one_job_ends_neither_the_others_nor_the_scheduler(
+    tmp_path: Path,
+) -> None:
+    store, started = MemoryStore("n1"), []
+    await store.write("jobs.cfg", "vzdump: a\n\tschedule 21:00\n\nvzdump: b\n\tschedule 21:00\n")
+
+    async def start(job: Section) -> None:
+        started.append(job.id)
+        raise OSError("no space left")
+
+    scheduler = Scheduler(store, "vzdump", LocalMemory(tmp_path / "jobs.json"), start)
+    await scheduler.look(NIGHT - HOUR)
+    assert await scheduler.look(NIGHT + 1) == NIGHT + 24 * HOUR
+    assert started == ["a", "b"]
