@@ -33,6 +33,9 @@ def find(schedule: str, saved: Saved, now: str, more: str = "") -> set[int]:
         ("hourly", "02 21:00", "02 22:31", True),
         ("sat 02:00", "07 02:00", "14 13:00", False),
         ("sat 02:00", "07 02:00", "14 14:01", True),
+        ("mon..fri 21:00", "05 21:04", "07 08:59", False),
+        ("mon..fri 21:00", "05 21:04", "07 09:01", True),  # Friday's run is missed
+        ("mon..fri 21:00", "06 21:04", "09 20:00", False),  # no run is due at the weekend
         ("someday", "02 21:00", "30 21:00", False),
     ],
 )

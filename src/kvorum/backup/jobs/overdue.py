@@ -2,13 +2,14 @@
 
 The cluster's file ``backup-state.json`` has the start of each guest's last good backup, and the time since
 when a job covers the guest. A guest is overdue if a run of its job was due after the later of these two
-times, and more than the job's interval has passed since that time. The run has a grace period to reach the
-guest: half of the interval, but at most 12 hours.
+times, and more than the job's shortest interval has passed since that time. The run has a grace period to
+reach the guest: half of the interval, but at most 12 hours.
 """
 
 from __future__ import annotations
 
 import datetime
+import itertools
 from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
@@ -20,6 +21,7 @@ from kvorum.tasks.schedule import enabled
 
 FILE = "backup-state.json"
 LONGEST_RUN_S = 12 * 3600.0
+_RUNS_COMPARED = 8
 
 
 class Saved(msgspec.Struct, frozen=True):
@@ -80,4 +82,13 @@ def _is_overdue(event: CalendarEvent, saved: Saved, now: float) -> bool:
     if run is None or following is None:
         return run is not None and now > run.timestamp() + LONGEST_RUN_S
     interval = (following - run).total_seconds()
-    return now > max(run.timestamp() + min(interval / 2, LONGEST_RUN_S), last + interval)
+    late = now > run.timestamp() + min(interval / 2, LONGEST_RUN_S)
+    return late and now > last + _shortest_interval(event, run)
+
+
+def _shortest_interval(event: CalendarEvent, run: datetime.datetime) -> float:
+    """Returns the shortest time between the runs from ``run`` on, in seconds. There must be a next run."""
+    runs = [run]
+    while len(runs) < _RUNS_COMPARED and (following := event.next_after(runs[-1])) is not None:
+        runs.append(following)
+    return min(later - earlier for earlier, later in itertools.pairwise(runs)).total_seconds()
