@@ -107,7 +107,7 @@ async def test_own_prune_rules_need_the_right_also_on_the_default_storage(tmp_pa
         await vzdump(ctx, VzdumpParameters.model_validate(given))
 
 
-@pytest.mark.parametrize("line", ["compress: zst", "ionice: 9"])
+@pytest.mark.parametrize("line", ["compress: zst", "ionice: 9", "mode: stopp"])
 async def test_a_value_that_no_backup_can_use_is_named(tmp_path: Path, line: str) -> None:
     ctx = await world(tmp_path, f"storage: nas\n{line}\n")
     name, value = line.split(": ")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Literal, cast
+from typing import Literal, cast, get_args
 
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.storage import prune
@@ -84,6 +84,8 @@ def _check_defaults(merged: Mapping[str, object]) -> None:
     """Raise ``KvorumError`` for values that the API refuses, so that only vzdump.conf can have them."""
     if (compress := str(merged["compress"])) not in _SUFFIXES:
         raise KvorumError(f"/etc/vzdump.conf: compress: '{compress}' is unknown; use {', '.join(_SUFFIXES)}")
+    if (mode := merged["mode"]) not in get_args(Mode):
+        raise KvorumError(f"/etc/vzdump.conf: mode: '{mode}' is unknown; use {', '.join(get_args(Mode))}")
     if (ionice := cast(int, merged["ionice"])) > 8:
         raise KvorumError(f"/etc/vzdump.conf: ionice: '{ionice}' is too high; use 0 to 8")
 
