@@ -113,3 +113,11 @@ async def test_a_value_that_no_backup_can_use_is_named(tmp_path: Path, line: str
     name, value = line.split(": ")
     with pytest.raises(KvorumError, match=f"/etc/vzdump.conf: {name}: '{value}' is "):
         await vzdump(ctx, VzdumpParameters.model_validate({"node": "n1", "all": "1"}))
+
+
+@pytest.mark.parametrize("line", ["all: 1", "exclude: 101", "pool: web", "stop: 1"])
+def test_an_option_that_cannot_be_a_default_is_named(line: str) -> None:
+    name = line.partition(":")[0]
+    assert ignored_lines(line) == [
+        f"/etc/vzdump.conf line 1: '{name}' is ignored here; pass it to vzdump instead"
+    ]

@@ -58,6 +58,7 @@ BUILT_IN: dict[str, object] = {
 }  # fmt: skip
 _NUMBERS = frozenset({"bwlimit", "ionice", "lockwait", "pigz", "stopwait", "zstd"})
 _FLAGS = frozenset({"all", "protected", "quiet", "remove", "stdexcludes", "stop"})
+_NO_DEFAULTS = frozenset({"all", "exclude", "pool", "stop"})
 
 
 class DefaultsFile:
@@ -88,7 +89,9 @@ def ignored_lines(text: str) -> list[str]:
     file, known = OptionsFile.parse(text), BackupDefaults.__annotations__
     found = [str(problem) for problem in file.problems]
     for name in file.values:
-        if name not in known:
+        if name in _NO_DEFAULTS:
+            found.append(f"line {file.line_of(name)}: '{name}' is ignored here; pass it to vzdump instead")
+        elif name not in known:
             near = difflib.get_close_matches(name, known, 1)
             hint = f"; did you mean '{near[0]}'?" if near else ""
             hint = "; use 'prune-backups: keep-last=N'" if name == "maxfiles" else hint
