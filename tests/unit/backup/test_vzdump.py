@@ -272,6 +272,24 @@ async def test_a_script_accompanies_the_job_and_can_refuse(saved: Saved) -> None
         await saved.back_up(script=str(script))
 
 
+async def test_a_failed_backup_has_a_log_for_the_script(
+    saved: Saved, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    script, heard = saved.world.root / "hook", saved.world.root / "heard"
+    script.write_text(f'#!/bin/sh\necho "$1" >> {heard}\n')
+    script.chmod(0o755)
+
+    async def fails(*_: Any) -> Any:
+        raise BackupError("no room")
+
+    monkeypatch.setattr(client, "pack", fails)
+    with pytest.raises(BackupError, match="job errors"):
+        await saved.back_up(script=str(script))
+    assert heard.read_text().split()[-3:] == ["backup-abort", "log-end", "job-end"]
+    [log] = saved.dump.glob("*.log")
+    assert "ERROR: Backup of VM 100 failed - no room" in log.read_text()
+
+
 async def test_a_script_is_told_the_storage_and_its_directory_in_every_phase(saved: Saved) -> None:
     script, heard = saved.world.root / "hook", saved.world.root / "heard"
     script.write_text(f'#!/bin/sh\necho "$STOREID|$DUMPDIR" >> {heard}\n')

@@ -46,10 +46,13 @@ class GuestBackups:
         """Returns the variables that tell a hook script where the backups go. Raises ``KvorumError``."""
         return {"STOREID": options.storage, "DUMPDIR": directory_of(self._storages, options)}
 
-    async def make(
-        self, vmid: int, options: BackupOptions, hook: HookScript, log: InfoLog, who: str
-    ) -> tuple[Target, int]:
-        """Back up a guest. Returns the destination, and the bytes written there. Raises ``KvorumError``."""
+    async def target(self, vmid: int, options: BackupOptions) -> Target:
+        """Returns the destination of a backup that starts now. Raises ``KvorumError``."""
+        return await target_of(self._storages, vmid, options)
+
+    async def make(self, vmid: int, target: Target, hook: HookScript, log: InfoLog, who: str) -> int:
+        """Back up a guest, and return the number of bytes written. Raises ``KvorumError``."""
+        options = target.options
         running = self._manager.running(vmid) is not None
         config = self._manager.registry.config(vmid)
         log.line(f"status = {'running' if running else 'stopped'}")
@@ -57,7 +60,6 @@ class GuestBackups:
         _tell_disks(config, log)
         log.line(f"backup mode: {options.mode if running else 'stop'}")
         log.line(f"ionice priority: {options.ionice}")
-        target = await target_of(self._storages, vmid, options)
         words = options.mode, str(vmid)
         async with self._holds.hold(vmid, target.unfinished, options.storage, who) as hold:
             await hook.run("pre-stop", *words)
@@ -89,7 +91,7 @@ class GuestBackups:
             if options.notes_template:
                 log.line("adding notes to backup")
             await target.complete(point.id, packed, self._notes(config, options))
-        return target, packed.file_bytes
+        return packed.file_bytes
 
     async def prune(self, vmid: int, options: BackupOptions, log: InfoLog) -> None:
         """Remove the guest's backups that the retention rules don't keep."""

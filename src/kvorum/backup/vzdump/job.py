@@ -129,7 +129,8 @@ class BackupJobs:
             place = {**self._backups.place(options), "HOSTNAME": config.name}
             hook = HookScript(options.script, log.line, {"VMTYPE": "qemu", **place})
             await hook.run("backup-start", *words)
-            target, size = await self._backups.make(vmid, options, hook, log, who)
+            target = await self._backups.target(vmid, options)
+            size = await self._backups.make(vmid, target, hook, log, who)
             await self._backups.prune(vmid, options, log)
             await hook.run("backup-end", *words, TARGET=target.name, TARFILE=target.name)
             log.line(f"Finished Backup of VM {vmid} ({clock_time(time.monotonic() - began)})")
