@@ -46,11 +46,12 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     holds = Holds(manager, storages, paths.state / "backups")
     backups = GuestBackups(manager, storages, services.get(PointsInTime), holds)
     notifier, conditions = services.find(Notifier), services.find(Conditions)
-    news = BackupNews(store, notifier) if notifier is not None else None
+    defaults = DefaultsFile()
+    news = BackupNews(store, notifier, defaults) if notifier is not None else None
     services.add(BackupJobs, BackupJobs(manager, backups, news))
     if conditions is not None:
         watch.register(conditions, store)
-    services.add(DefaultsFile, DefaultsFile())
+    services.add(DefaultsFile, defaults)
     recovery = Recovery(store.watch_membership)
     recovery.register("backups", holds.finish, holds.left)
     recovery.register("restore tests", tests.finish, tests.left)

@@ -9,6 +9,7 @@ import pytest
 
 from kvorum.backup.jobs import overdue
 from kvorum.backup.jobs.watch import saves_here
+from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.backup.vzdump.news import BackupNews
 from kvorum.backup.vzdump.notice import MOST_LINES, Recipients, Result, event
 from kvorum.core import sections
@@ -52,7 +53,7 @@ def news(root: Path, store: MemoryStore) -> tuple[BackupNews, Deliveries]:
 
     deliveries = Deliveries(root, never, print)
     senders = Senders(store, "n1.example.com", root / "no-sendmail")
-    return BackupNews(store, Notifier(store, senders, deliveries)), deliveries
+    return BackupNews(store, Notifier(store, senders, deliveries), DefaultsFile(root)), deliveries
 
 
 async def test_the_mail_is_as_filters_know_it(tmp_path: Path) -> None:
@@ -118,3 +119,22 @@ async def test_a_good_backup_is_noted_for_the_whole_cluster(tmp_path: Path) -> N
     file = store.read(overdue.FILE)
     assert file is not None
     assert {vmid: each.good for vmid, each in overdue.decode(file.data).items()} == {104: 100.0, 105: 200.0}
+
+
+@pytest.mark.parametrize(
+    ("defaults", "own", "mailto"),
+    [
+        ("mailto: a@x.org\n", "", [("a@x.org",)]),
+        ("mailto: a@x.org\n", "\tmailto b@x.org\n", [("b@x.org",)]),
+        ("notification-mode: none\n", "", []),
+        ("ionice: low\n", "\tmailto b@x.org\n", [("b@x.org",)]),
+    ],
+)
+async def test_a_job_that_cannot_start_has_the_nodes_default_recipients(
+    tmp_path: Path, defaults: str, own: str, mailto: list[tuple[str, ...]]
+) -> None:
+    (tmp_path / "vzdump.conf").write_text(defaults)
+    told, deliveries = news(tmp_path, MemoryStore("n1"))
+    [job] = sections.parse(f"vzdump: nightly\n\tall 1\n{own}")
+    await told.not_started(job, "storage 'gone' does not exist")
+    assert [each.mailto for each in deliveries.waiting] == mailto

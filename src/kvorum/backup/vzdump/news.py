@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Sequence
 
 from msgspec.structs import replace
 
 from kvorum.backup.jobs.overdue import FILE, Saved, decode, encode
+from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.backup.vzdump.notice import Recipients, Result, event
 from kvorum.core.errors import KvorumError
 from kvorum.core.sections import Section
@@ -20,9 +22,10 @@ log = logging.getLogger(__name__)
 class BackupNews:
     """Reports the results of this node's backups. An error here does not fail a backup."""
 
-    def __init__(self, store: Store, notifier: Notifier) -> None:
+    def __init__(self, store: Store, notifier: Notifier, defaults: DefaultsFile) -> None:
         self._store = store
         self._notifier = notifier
+        self._defaults = defaults
 
     async def saved(self, vmid: int, began: float) -> None:
         """Record a good backup that began at this time, in Unix seconds."""
@@ -40,7 +43,11 @@ class BackupNews:
 
     async def not_started(self, job: Section, why: str) -> None:
         """Notify the recipients of a backup job that it could not start."""
-        recipients = Recipients.of({**job.options, "job-id": job.id})
+        try:
+            defaults = await asyncio.to_thread(self._defaults.read)
+        except KvorumError:  # this may be why the job could not start
+            defaults = {}
+        recipients = Recipients.of({**defaults, **job.options, "job-id": job.id})
         await self.ended(recipients, [], f"vzdump --job-id {job.id}", why)
 
     async def ended(self, recipients: Recipients, results: Sequence[Result], command: str, why: str) -> None:
