@@ -96,6 +96,7 @@ async def test_a_job_that_cannot_start_sends_a_notification(tmp_path: Path) -> N
         ({"mailto": "a@x.org", "notification-mode": "notification-system"}, "matchers", "matchers"),
         ({"notification-mode": "legacy-sendmail"}, "nowhere", "nowhere"),
         ({"mailto": "a@x.org", "notification-mode": "none"}, "nowhere", "nowhere"),
+        ({"notification-mode": "notification-sytem"}, "matchers", "matchers"),
         ({"mailnotification": "failure"}, "matchers", "matchers"),
     ],
 )

@@ -50,7 +50,7 @@ class Recipients:
         """Returns how to notify the recipients. ``mailnotification`` applies only to mails to ``mailto``."""
         if self.mode == "none":
             return "nowhere"
-        if self.mode == "notification-system" or (self.mode == "auto" and not self.mailto):
+        if self.mode == "notification-system" or (self.mode != "legacy-sendmail" and not self.mailto):
             return "matchers"
         return "mail" if self.mailto and (failed or not self.only_failures) else "nowhere"
 
