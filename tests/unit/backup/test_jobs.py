@@ -88,6 +88,13 @@ async def test_old_clients_give_days_and_a_start_time() -> None:
     assert backup_jobs(ctx.store)["old"].options["schedule"] == "sat,sun 02:30"
 
 
+async def test_days_without_a_start_time_are_refused() -> None:
+    ctx = context()
+    await jobs.create(ctx, CreateParameters.model_validate({"id": "a", "schedule": "21:00", "all": "1"}))
+    with pytest.raises(ParameterError, match="needs 'starttime'"):
+        await jobs.update(ctx, UpdateParameters.model_validate({"id": "a", "dow": "sat"}))
+
+
 @pytest.mark.parametrize(("given", "told"), [
     ({"schedule": "21:00"}, "choose the guests"),
     ({"schedule": "21:00", "vmid": "100", "pool": "x"}, "pool 'x' does not exist"),

@@ -45,7 +45,7 @@ class JobParameters(BackupParameters):
         None, pattern=r"^\d{1,2}:\d{1,2}$", description="Old form of 'schedule': the time of day, HH:MM."
     )
     dow: str | None = Field(
-        None, description="Old form of 'schedule': the days of the week. Ignored without 'starttime'."
+        None, description="Old form of 'schedule': the days of the week. Needs 'starttime'."
     )
     enabled: Boolean | None = Field(None, description="Whether the job runs.")
     repeat_missed: Boolean | None = Field(
@@ -59,6 +59,8 @@ class JobParameters(BackupParameters):
         given = self.given()
         start, days = given.pop("starttime", None), given.pop("dow", None)
         given.pop("id", None)
+        if days and start is None:
+            raise ParameterError({"dow": f"'{days}' needs 'starttime'; set both, or use 'schedule'"})
         if start is not None:
             given.setdefault("schedule", f"{days} {start}" if days else start)
         return {name: _written(value) for name, value in given.items()}
