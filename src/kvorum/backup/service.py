@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from kvorum.backup.jobs import JOB_TYPE, watch
+from kvorum.backup.jobs.purge import JobsOfGuests
 from kvorum.backup.methods.restore import RestoreWork
 from kvorum.backup.methods.vzdump import start_job
 from kvorum.backup.restore.restore import Restores
@@ -21,6 +22,7 @@ from kvorum.core.paths import Paths
 from kvorum.core.recovery import Recovery
 from kvorum.core.sections import Section
 from kvorum.guests import GuestManager
+from kvorum.guests.backup_jobs import GuestBackupJobs
 from kvorum.guests.lifecycle.destroy import Removal
 from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.restoring import Restoring
@@ -51,6 +53,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     services.add(BackupJobs, BackupJobs(manager, backups, news))
     if conditions is not None:
         watch.register(conditions, store)
+    services.add(GuestBackupJobs, JobsOfGuests(store))
     services.add(DefaultsFile, defaults)
     recovery = Recovery(store.watch_membership)
     recovery.register("backups", holds.finish, holds.left)

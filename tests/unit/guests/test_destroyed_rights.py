@@ -6,11 +6,18 @@ from pathlib import Path
 
 import pytest
 from guests_world import Lines
+from stand_ins import Everything
 from tenants import MINE, Tenants
 
 from kvorum.access import read_users
+from kvorum.backup.jobs.purge import JobsOfGuests
 from kvorum.core.errors import Conflict, ParameterError, PermissionDenied
-from kvorum.interface import Work
+from kvorum.guests import GuestManager
+from kvorum.guests.backup_jobs import GuestBackupJobs
+from kvorum.guests.methods import configuration
+from kvorum.guests.volumes.unfinished import Unfinished
+from kvorum.interface import Context, Identity, Services, Work
+from kvorum.storage import Storages
 from kvorum.store import Expect, Operation
 
 USERS = """user:root@pam:1:0::::::
@@ -111,3 +118,35 @@ async def test_a_new_guest_joins_the_pool_whose_right_allowed_its_creation(tenan
     assert isinstance(work, Work)
     await work.run(Lines())
     assert read_users(tenants.store).pools["both"].vms == {100, 101, 200}
+
+
+JOBS = (
+    "vzdump: alone\n\tvmid 100\n\n"
+    "vzdump: several\n\tvmid 1000,100,200\n\n"
+    "vzdump: others\n\tall 1\n\texclude 100,200\n\n"
+    "vzdump: rest\n\texclude 100\n\n"
+    "vzdump: apart\n\tvmid 200 1000\n\n"
+    "realm-sync: corp\n\tvmid 100\n"
+)
+JOBS_LEFT = (
+    "vzdump: several\n\tvmid 1000,200\n\n"
+    "vzdump: others\n\tall 1\n\texclude 200\n\n"
+    "vzdump: rest\n\tall 1\n\n"
+    "vzdump: apart\n\tvmid 200 1000\n\n"
+    "realm-sync: corp\n\tvmid 100\n"
+)
+
+
+@pytest.mark.parametrize("purge", [False, True])
+async def test_purge_takes_the_guest_out_of_backup_jobs(tenants: Tenants, purge: bool) -> None:
+    await tenants.store.write("jobs.cfg", JOBS)
+    node, services = tenants.node, Services()
+    services.add(GuestManager, node.manager)
+    services.add(Storages, node.storages)
+    services.add(Unfinished, node.unfinished)
+    services.add(GuestBackupJobs, JobsOfGuests(node.store))
+    ctx = Context(node.store, services, Identity("root@pam"), Everything())
+    given = configuration.DestroyParameters.model_validate({"node": "n1", "vmid": MINE, "purge": purge})
+    await (await configuration.destroy(ctx, given)).run(Lines())
+    file = tenants.store.read("jobs.cfg")
+    assert file is not None and file.text == (JOBS_LEFT if purge else JOBS)

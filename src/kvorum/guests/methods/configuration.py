@@ -8,6 +8,7 @@ from pydantic import Field
 
 from kvorum.access import put_in_pool, read_users, rights_on_guest
 from kvorum.core.errors import ParameterError, PermissionDenied
+from kvorum.guests.backup_jobs import guest_backup_jobs
 from kvorum.guests.change import Changes, ConfigChange, Say
 from kvorum.guests.cloudinit.settings import MASK
 from kvorum.guests.config import Disk, GuestConfig, options, pending
@@ -74,7 +75,7 @@ class ShowCommandParameters(GuestPath):
 class DestroyParameters(GuestPath):
     purge: Boolean = Field(
         False,
-        description="Also remove the VM's HA resource and replication jobs. Backup jobs are not changed.",
+        description="Also remove the VM's HA resource and replication jobs, and take it out of backup jobs.",
     )
     destroy_unreferenced_disks: Boolean = Field(
         False,
@@ -227,6 +228,8 @@ async def destroy(ctx: Context, p: DestroyParameters) -> Work:
         )
         await high_availability(ctx).forget(p.vmid, who)
         await guest_replication(ctx).forget(p.vmid, who)
+        if p.purge:
+            await guest_backup_jobs(ctx).forget(p.vmid, who)
 
     return Work("qmdestroy", str(p.vmid), run)
 

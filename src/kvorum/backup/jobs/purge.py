@@ -1,0 +1,50 @@
+"""Removes a destroyed guest from the backup jobs, for ``qm destroy --purge``."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+from kvorum.backup.jobs import JOB_TYPE
+from kvorum.core.sections import Section, SectionFile
+from kvorum.guests.backup_jobs import GuestBackupJobs
+from kvorum.store import Expect, Operation, Store, Write, revise
+from kvorum.tasks.schedule import OFF
+from kvorum.tasks.scheduler import FILE
+
+
+class JobsOfGuests(GuestBackupJobs):
+    """The backup jobs in jobs.cfg."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+
+    async def forget(self, vmid: int, who: str) -> None:
+        """See ``GuestBackupJobs``."""
+
+        def plan() -> tuple[Sequence[Operation], Sequence[Expect], None]:
+            file = self._store.read(FILE)
+            before = after = SectionFile.parse(file.text if file is not None else "")
+            for job in before.sections:
+                if job.type == JOB_TYPE and (left := _without(job, vmid)) is not job:
+                    after = after.without(job) if left is None else after.replaced(job, left)
+            writes = [] if after is before else [Write.of(FILE, after.render())]
+            return writes, [Expect.as_read(FILE, file)], None
+
+        await revise(self._store, plan, who=who)
+
+
+def _without(job: Section, vmid: int) -> Section | None:
+    """Returns the job without a guest, or ``None`` if it was the job's only one."""
+    left = job
+    for key in ("vmid", "exclude"):
+        named = re.findall(r"[^,;\s]+", job.options.get(key, ""))
+        if str(vmid) not in named:
+            continue
+        if others := [each for each in named if each != str(vmid)]:
+            left = left.changed({key: ",".join(others)})
+        else:
+            # ``exclude`` implies ``all``, so the job must go on selecting all guests without it.
+            left = left.changed({"all": "1"} if key == "exclude" else {}, {key})
+    selects = left.options.keys() & {"vmid", "exclude", "pool"} or left.options.get("all", "0") not in OFF
+    return left if selects or left is job else None

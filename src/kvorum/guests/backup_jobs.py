@@ -1,0 +1,17 @@
+"""Removes destroyed guests from backup jobs. ``kvorum.backup`` registers the service."""
+
+from __future__ import annotations
+
+from kvorum.interface import Context
+
+
+class GuestBackupJobs:
+    """The interface to backup jobs. This default implementation knows no jobs."""
+
+    async def forget(self, vmid: int, who: str) -> None:
+        """Remove a destroyed guest from all backup jobs, and remove the jobs that had no other guest."""
+
+
+def guest_backup_jobs(ctx: Context) -> GuestBackupJobs:
+    """Return the registered service, or the default."""
+    return ctx.services.find(GuestBackupJobs) or GuestBackupJobs()
