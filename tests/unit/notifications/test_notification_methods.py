@@ -135,3 +135,13 @@ async def test_values_that_would_become_something_else_are_refused(given: dict[s
     with pytest.raises(ParameterError):
         await api("POST", "endpoints/sendmail", "bad", **{"mailto": "max@example.com", **given})
     assert api.text() == ""
+
+
+async def test_a_mail_target_keeps_a_recipient() -> None:
+    api, change = Api(), "endpoints/sendmail/{name}"
+    await api("POST", "endpoints/sendmail", "team", mailto="max@example.com", mailto_user="eva@pve")
+    await api("PUT", change, "team", delete="mailto")
+    for name in ("team", "mail-to-root"):
+        with pytest.raises(ParameterError, match="set an address"):
+            await api("PUT", change, name, delete="mailto-user")
+    await api("PUT", change, "team", delete="mailto-user", mailto="max@example.com")

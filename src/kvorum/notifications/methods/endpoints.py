@@ -175,6 +175,8 @@ def _declare(kind: _Kind) -> None:
         given, gone = settings(p)
         check_required(kind.required, gone)
         target = find(configuration(ctx.store).targets, p.name, kind.name)
+        if gone & {"mailto", "mailto-user"}:
+            _check_mail(kind.name, dict(target.section.changed(given, gone).options))
         secrets = _secrets(kind.name, given, target)
         if SECRETS.get(kind.name) in gone:
             secrets = ()
