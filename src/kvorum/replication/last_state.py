@@ -27,7 +27,7 @@ from kvorum.replication.replica import PREFIX, Replica, same_guest
 from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.storages import LAST_STATE, snapshot_format
 from kvorum.replication.target import Receiver, Request
-from kvorum.storage import StorageError, Storages, convert, make_last
+from kvorum.storage import NotADiskImage, NoVolume, StorageError, Storages, convert, make_last
 
 PATIENCE_S = 60.0
 """How long a run waits for a disk to be copied. It is shorter than the timeout of the run's API call."""
@@ -146,7 +146,7 @@ class LastStates(Keeper):
     async def _exists(self, volume: VolumeId) -> bool:
         try:
             await self._storages.of(volume).size(volume)
-        except StorageError:
+        except (NoVolume, NotADiskImage):
             return False
         return True
 

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from kvorum.core.ids import VolumeId
 from kvorum.replication.replica import PREFIX
 from kvorum.replication.replicas import ReplicationError, Volumes
-from kvorum.storage import StorageError, StorageKind, Storages
+from kvorum.storage import NotADiskImage, NoVolume, StorageError, StorageKind, Storages
 from kvorum.store import Store
 
 LAST_STATE = "last-state-"
@@ -61,8 +61,8 @@ class StorageVolumes(Volumes):
     async def snapshots(self, volume: str) -> frozenset[str]:
         try:
             return await self._of(volume).snapshots(VolumeId.parse(volume))
-        except StorageError:
-            return frozenset()  # it was reserved but not made
+        except (NoVolume, NotADiskImage):
+            return frozenset()  # it was reserved, but not made or only half made
 
     async def snapshot(self, volume: str, name: str) -> None:
         await self._of(volume).snapshot(VolumeId.parse(volume), name)

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from kvorum.core.ids import VolumeId
 from kvorum.storage import images, inspection
-from kvorum.storage.errors import NoSpace, StorageError
+from kvorum.storage.errors import NoSpace, NoVolume, StorageError
 from kvorum.storage.images import Progress
 from kvorum.storage.kind import Reserving, StorageKind, reserve_silently
 from kvorum.storage.ova import Part
@@ -111,7 +111,7 @@ class DiskStorage(StorageKind):
     async def _must_exist(self, volume: VolumeId) -> None:
         path = self.path(volume)
         if not await asyncio.to_thread(path.exists):
-            raise StorageError(f"volume '{volume}' does not exist ('{path}')")
+            raise NoVolume(f"volume '{volume}' does not exist ('{path}')")
 
     def check_new(self, format: str | None = None) -> str:
         self._must_hold("images")

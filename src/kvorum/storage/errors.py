@@ -3,6 +3,7 @@
 KvorumError
 └── StorageError            500, a storage or a volume could not do what was requested
     ├── StorageConfigError  500, storage.cfg has an error; names file, line, key and allowed values
+    ├── NoVolume            500, the volume does not exist
     ├── NotADiskImage       500, a file for import is not a disk image, or refers to other files
     ├── NotAnAppliance      500, an OVF descriptor is invalid, or describes something unsupported
     └── NoSpace             500, the storage has no free space
@@ -19,6 +20,10 @@ class StorageError(KvorumError):
 
 class StorageConfigError(StorageError):
     """storage.cfg has an error: ``storage.cfg line N: key 'x': …; allowed: …``."""
+
+
+class NoVolume(StorageError):
+    """The volume does not exist."""
 
 
 class NotADiskImage(StorageError):

@@ -19,7 +19,7 @@ from kvorum.storage import in_use, zfs, zvols
 from kvorum.storage.datasets import BASE, READING, Datasets, end_reading, reading_name
 from kvorum.storage.disks import DiskStorage, keeps_its_name, no_base, numbers, only_on_bases, still_needed
 from kvorum.storage.entry import StorageEntry, flag
-from kvorum.storage.errors import StorageError
+from kvorum.storage.errors import NoVolume, StorageError
 from kvorum.storage.kind import (
     Capabilities,
     Reserving,
@@ -370,7 +370,7 @@ class ZfsPoolStorage(DiskStorage):
         try:
             found = zfs.snapshots(self._dataset(volume))
         except zfs.NoDataset:
-            raise StorageError(f"volume '{volume}' does not exist ('{self.path(volume)}')") from None
+            raise NoVolume(f"volume '{volume}' does not exist ('{self.path(volume)}')") from None
         return [name for name in found if name != BASE]
 
     def _clones(self, volume: VolumeId) -> list[VolumeId]:

@@ -30,6 +30,7 @@ from kvorum.replication.replicas import Replicas
 from kvorum.replication.source import Sender
 from kvorum.replication.storages import StorageVolumes
 from kvorum.replication.target import Receiver
+from kvorum.storage import StorageError, qemu_img
 from kvorum.store import VALUE_BYTES, Delete, Expect, MakeDirectory, Member, Membership
 from kvorum.store.memory import MemoryStore
 
@@ -289,3 +290,22 @@ async def test_removing_a_last_state_keeps_a_disk_that_the_guest_has_detached(lo
     volume = VolumeId.parse(kept.volume)
     assert await lost.replication.source.storages.of(volume).snapshots(volume) == frozenset()
     await back.receiver.close()
+
+
+async def test_a_volume_is_kept_while_it_is_unknown_whether_it_has_a_last_state(
+    lost: LostNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def silent(*_: object) -> bytes:
+        raise StorageError("qemu-img info did not answer")
+
+    kind, volumes = lost.node.storages.get("local"), StorageVolumes(lost.node.storages, lost.node.store)
+    volume = await kind.allocate(100, MIB, "qcow2", "vm-100-replica-0-scsi0-a")
+    await kind.snapshot(volume, "last-state-1")
+    with monkeypatch.context() as patched, pytest.raises(StorageError, match="did not answer"):
+        patched.setattr(qemu_img, "run", silent)
+        await volumes.free(str(volume))
+    assert kind.path(volume).exists()
+    kind.path(volume).write_bytes(b"")  # as after a crash during its creation
+    await volumes.free(str(volume))
+    assert not kind.path(volume).exists()
+    await volumes.free(str(volume))
