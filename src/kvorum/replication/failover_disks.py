@@ -11,12 +11,12 @@ from collections.abc import Callable
 import msgspec
 
 from kvorum.core.errors import KvorumError
-from kvorum.core.ids import VolumeId
 from kvorum.core.memo import MemoEach
 from kvorum.guests import GuestConfig, GuestManager, config_path
 from kvorum.guests.config import Disk
 from kvorum.guests.hibernate.state import awake
 from kvorum.guests.snapshots import tree
+from kvorum.guests.snapshots.disks import Disks
 from kvorum.guests.volumes.references import replaced
 from kvorum.guests.volumes.unfinished import DaemonLog, Unfinished
 from kvorum.interface import TaskLog
@@ -100,10 +100,12 @@ class Failovers:
             if self._store.read(config_path(self._store.node, record.vmid)) is None:
                 continue
             try:
-                if record.settled:
+                if not record.settled:
+                    await self.settle(record.vmid, DaemonLog())
+                elif await self._finish(record):
                     await self._forget(record)
                 else:
-                    await self.settle(record.vmid, DaemonLog())
+                    done = False
             except KvorumError as error:
                 log.warning("VM %d can't start from its replica yet: %s", record.vmid, error)
                 done = False
@@ -119,13 +121,42 @@ class Failovers:
             if record is None or record.settled or record.target != node or file is None:
                 return
             async with self._receiver.alone(record.job):
-                point = await self._use_replica(record, file, said)
-                await self._receiver.replicas.remove(record.job)  # the guest's disks stay
-                for name in point.disks.values():
-                    volume = VolumeId.parse(name)
-                    await self._storages.of(volume).delete_snapshot(volume, point.snapshot)
+                await self._use_replica(record, file, said)
+                await self._remove_replica(record, said)
 
-    async def _use_replica(self, record: Failover, file: File, said: TaskLog) -> Point:
+    async def _finish(self, record: Failover) -> bool:
+        """Remove the replica if ``settle`` has left it. Return ``False`` if that needs a retry."""
+        replicas, job = self._receiver.replicas, jobs(self._store).get(record.job)
+        if record.target != self._store.node or (job is not None and job.target == record.target):
+            return True  # the runner removes it when it reverses the job
+        if await replicas.current(record.job) is None:
+            return True
+        if replicas.is_held(record.job):
+            return False
+        async with (
+            self._manager.exclusive(record.vmid, "remove restore points"),
+            self._receiver.alone(record.job),
+        ):
+            return await self._remove_replica(record, DaemonLog())
+
+    async def _remove_replica(self, record: Failover, said: TaskLog) -> bool:
+        """Remove the replica, but not the guest's disks and snapshots. Return ``False`` while it is read."""
+        vmid, replicas = record.vmid, self._receiver.replicas
+        replica = await replicas.current(record.job)
+        if replica is None:
+            return True
+        if replicas.is_held(record.job):
+            return False
+        config = self._manager.registry.config(vmid)
+        inside = Disks(self._storages, vmid, self._manager.running(vmid))
+        for point in replica.points:
+            if point.snapshot not in tree.snapshots(config):
+                has = {key: disk for key, disk in config.disks.items() if disk.file in point.disks.values()}
+                await inside.delete(has, point.snapshot, said)
+        await replicas.remove(record.job)
+        return True
+
+    async def _use_replica(self, record: Failover, file: File, said: TaskLog) -> None:
         vmid, replicas = record.vmid, self._receiver.replicas
         replica = await replicas.current(record.job)
         point = replica.newest if replica is not None else None
@@ -156,7 +187,6 @@ class Failovers:
             await self._commit(record, point, file, after)
         moment = time.strftime("%F %T", time.localtime(point.at))
         said.line(f"VM {vmid} uses the disks of its replica, as they were at {moment}")
-        return point
 
     async def _commit(self, record: Failover, point: Point, file: File, after: GuestConfig) -> None:
         """Write the configuration with the replica's disks, and reverse the direction of the job."""

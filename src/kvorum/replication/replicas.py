@@ -194,6 +194,10 @@ class Replicas:
         finally:
             self._held[job, id] -= 1
 
+    def is_held(self, job: str) -> bool:
+        """Return whether a restore point of a job is being read."""
+        return any(readers for (each, _), readers in self._held.items() if each == job)
+
     async def complete(
         self, job: str, point: Point, keep: int = 1, inside: OpenVolumes | None = None
     ) -> Replica:
@@ -280,7 +284,7 @@ class Replicas:
 
     async def remove(self, job: str) -> None:
         """Remove a job's volumes and its record. Raises ``KvorumError``, and can be repeated."""
-        if any(readers for (each, _), readers in self._held.items() if each == job):
+        if self.is_held(job):
             raise ReplicationError(f"replication job {job}: a restore point is being read; try again later")
         found = await self.current(job)
         if found is not None:

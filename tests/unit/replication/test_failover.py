@@ -309,3 +309,33 @@ async def test_a_volume_is_kept_while_it_is_unknown_whether_it_has_a_last_state(
     await volumes.free(str(volume))
     assert not kind.path(volume).exists()
     await volumes.free(str(volume))
+
+
+async def test_a_replica_that_is_being_read_delays_no_failover_and_is_removed_later(lost: LostNode) -> None:
+    sent, replicas = await lost.replication.run(), lost.replication.replicas
+    await lost.copies()
+    await lost.take_over()
+    with replicas.holding("100-0", sent.id):  # as a clone or a boot test does
+        await lost.settle()
+        await lost.node.manager.start(100)
+        await lost.failovers._settle_all()
+        assert replicas.read("100-0") is not None
+    assert await lost.failovers._settle_all()
+    assert replicas.read("100-0") is None
+    await lost.node.manager.stop(100)
+    assert reads(lost, 1, at_mib=0)
+    for disk in lost.node.manager.registry.config(100).disks.values():
+        assert disk.volume is not None
+        assert not await lost.node.storages.of(disk.volume).snapshots(disk.volume)
+
+
+async def test_a_guest_with_a_tpm_fails_over_at_the_first_attempt(lost: LostNode) -> None:
+    source = lost.replication.source
+    state = await source.storages.get("local").allocate(100, 4 * MIB, "raw")
+    await source.manager.registry.edit(100, {"tpmstate0": f"{state},size=4M,version=v2.0"}, who="root@pam")
+    await lost.replication.run()
+    await lost.copies()
+    await lost.take_over()
+    await lost.settle()
+    assert lost.node.manager.registry.config(100).disks["tpmstate0"].file.endswith(".raw")
+    assert lost.replication.replicas.read("100-0") is None
