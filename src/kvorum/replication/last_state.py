@@ -150,6 +150,13 @@ class LastStates(Keeper):
             return False
         return True
 
+    def renamed(self, old: str, new: str) -> None:
+        """Record the new name of a volume, if it has a last state. Blocks."""
+        for state in self._read():
+            if old in state.volumes.values():
+                volumes = {key: new if name == old else name for key, name in state.volumes.items()}
+                self._intent(state).write(msgspec.structs.replace(state, volumes=volumes))
+
     # For administrators
 
     async def found(self) -> list[Leftover]:

@@ -247,11 +247,18 @@ class Replicas:
         self._write_blocking(replica)
 
     async def adopt(
-        self, job: str, vmid: int, guest: str, uuid: str, volumes: Mapping[str, tuple[str, int]]
+        self,
+        job: str,
+        vmid: int,
+        guest: str,
+        uuid: str,
+        volumes: Mapping[str, tuple[str, int]],
+        renamed: Callable[[str, str], None] = lambda old, new: None,
     ) -> None:
         """Turn volumes that are no longer used into a new replica. ``volumes`` has their names and sizes.
 
-        The next run finds the differences. Raises ``KvorumError``.
+        ``renamed`` is called with each volume's old and new name, and may block. The next run finds the
+        differences. Raises ``KvorumError``.
         """
         if await self.current(job) is not None:
             raise ReplicationError(f"replication job {job} already has a replica on this node")
@@ -265,6 +272,7 @@ class Replicas:
         kept = {}
         for key, (volume, size) in volumes.items():
             kept[key] = (await self._volumes.rename(volume, vmid, _rest(job, key), reserve), size)
+            await asyncio.to_thread(renamed, volume, kept[key][0])
         self._tidied.discard(job)
         await self._write(msgspec.structs.replace(now, volumes=kept))
 

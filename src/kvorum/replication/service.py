@@ -44,6 +44,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     services.add(Failovers, failovers)
     last_states = LastStates(manager, storages, receiver, paths.state / "last-states")
     receiver.before_first = last_states.begin
+    receiver.renamed = last_states.renamed
     services.get(Leftovers).keepers.append(last_states)
     if peers is None:
         yield  # this process can't call other nodes

@@ -84,6 +84,8 @@ class Receiver:
         self._locks: dict[str, asyncio.Lock] = {}
         self.before_first: Callable[[Request], Awaitable[None]] | None = None
         """Called before a run begins, to reuse disks on this node. It may raise ``KvorumError``."""
+        self.renamed: Callable[[str, str], None] = lambda old, new: None
+        """Called with the old and new name of a disk that has become a replica's volume. It may block."""
 
     async def begin(self, request: Request) -> Ready:
         """Prepare the volumes, and end an interrupted run of the job. Raises ``KvorumError``."""
@@ -216,7 +218,7 @@ class Receiver:
     ) -> None:
         """Turn the volumes of a guest that has left into the job's replica. Raises ``KvorumError``."""
         async with self.alone(job):
-            await self.replicas.adopt(job, vmid, guest, uuid, volumes)
+            await self.replicas.adopt(job, vmid, guest, uuid, volumes, self.renamed)
 
     async def remove(self, job: str) -> None:
         """Remove a job's replica. Raises ``KvorumError``."""

@@ -236,6 +236,7 @@ class WayBack:
         self.receiver = Receiver(old.store, old.storages, replicas, world.root / "r3")
         self.states = LastStates(old.manager, old.storages, self.receiver, old.paths.state / "last-states")
         self.receiver.before_first = self.states.begin
+        self.receiver.renamed = self.states.renamed
         points = PointsInTime(new.manager, new.storages, world.root / "scratch2")
         peers = DirectPeers(self.receiver)
         self.sender = Sender(new.manager, new.storages, points, peers, world.root / "r4")
@@ -339,3 +340,24 @@ async def test_a_guest_with_a_tpm_fails_over_at_the_first_attempt(lost: LostNode
     await lost.settle()
     assert lost.node.manager.registry.config(100).disks["tpmstate0"].file.endswith(".raw")
     assert lost.replication.replicas.read("100-0") is None
+
+
+async def test_a_last_state_is_found_after_the_guest_has_come_back_and_left_again(lost: LostNode) -> None:
+    await lost.replication.run()
+    await lost.copies()
+    await lost.take_over()
+    await lost.settle()
+    back = WayBack(lost)
+    await back.run()
+    await back.sender.close()
+    [before] = await back.states.found()
+    await back.receiver.remove("100-0")  # the guest has arrived
+    await back.receiver.adopt("100-0", 100, "a", UUID, {"scsi0": (before.volume, 16 * MIB)})  # and left
+    replica = back.receiver.replicas.read("100-0")
+    [after] = await back.states.found()
+    assert replica is not None and after.volume == replica.volumes["scsi0"][0]
+    await back.states.remove(100, lost.replication.log)
+    volume = VolumeId.parse(after.volume)
+    left = await lost.replication.source.storages.of(volume).snapshots(volume)
+    assert not any(name.startswith("last-state-") for name in left)
+    await back.receiver.close()
