@@ -87,6 +87,8 @@ class Runner:
         """A future for each awaited next run, by job. Its result is ``None`` if the job is removed first."""
         self._present = frozenset[str]()
         """The nodes that were reachable at the last call of ``_look_for_targets``."""
+        self._known = set[str]()
+        """The jobs for which a guest on this node may have dirty bitmaps."""
 
     def status(self, id: str) -> dict[str, object]:
         """Return the state of a job on this node, with the API's names."""
@@ -258,8 +260,13 @@ class Runner:
                 await self._settle_one(job)
             except KvorumError as error:
                 log.info("replication job %s: %s", job.id, error)
-        for id in self._state.jobs.keys() - found.keys():
-            await self._points.forget(int(id.partition("-")[0]), tracker(id))
+        self._known.update(found, self._state.jobs)
+        for id in self._known - found.keys() - self._runs.keys():
+            try:
+                await self._points.forget(int(id.partition("-")[0]), tracker(id))
+                self._known.discard(id)
+            except KvorumError as error:
+                log.info("replication job %s: %s", id, error)
 
     async def _settle_one(self, job: Job) -> None:
         node, id = self._store.node, job.id

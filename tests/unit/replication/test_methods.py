@@ -287,3 +287,20 @@ async def test_the_first_job_replaces_no_file_that_was_written_meanwhile(
     with pytest.raises(Conflict):
         await jobs.create(ctx, CreateParameters(id="100-0", target="n2"))
     assert text(ctx) == other
+
+
+async def test_the_dirty_bitmaps_of_a_deleted_job_are_removed(ctx: Context) -> None:
+    async def forget(vmid: int, tracker: str) -> None:
+        forgotten.append((vmid, tracker))
+
+    forgotten: list[tuple[int, str]] = []
+    runner = Runner(ctx.store, Sender(), Receiver(), SimpleNamespace(forget=forget))  # type: ignore[arg-type]
+    await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
+    await runner.run("100-0", lambda line: None)
+    await jobs.delete(ctx, DeleteParameters(id="100-0"))
+    await runner._settle()
+    runner._configure()
+    await ctx.store.write(FILE, "")  # the target has removed the replica
+    await runner._settle()
+    await runner._settle()
+    assert forgotten == [(100, "replication-100-0")]
