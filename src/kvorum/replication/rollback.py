@@ -65,7 +65,9 @@ class Rollback:
                 await registry.edit(vmid, {"lock": LOCK}, who=who)
         begun, saved = again, ""
         try:
-            if not again:
+            if again:  # the first attempt has saved the disks, and the lock has held up all runs since
+                saved = await self._sender.newest(job)
+            else:
                 log.line("saving the present disks as a restore point")
                 saved = (await self._sender.run(job, log, beside=id)).id
             async with self._manager.exclusive(vmid, purpose):

@@ -83,7 +83,7 @@ class Sender:
                 f"VM {job.vmid} has no disk to replicate: all disks are on shared storages or have "
                 "replicate=0"
             )
-        base = self._sent.pop((job.id, job.target), "") or await self._newest(job)
+        base = self._sent.pop((job.id, job.target), "") or await self.newest(job)
         if not beside and self._manager.registry.lock(job.vmid) == LOCK:
             raise GuestLocked(
                 f"VM {job.vmid} is locked (rollback), so its disks may be only partly restored; the job "
@@ -117,7 +117,7 @@ class Sender:
         log.line(f"restore point of {time.strftime('%F %T', time.localtime(point.at))} is complete")
         return Sent(point.at, total, point.id)
 
-    async def _newest(self, job: Job) -> str:
+    async def newest(self, job: Job) -> str:
         """Return the id of the target's newest restore point, or "" if there is none."""
         return str(await self.call(job, "newest") or "")
 

@@ -216,3 +216,19 @@ async def test_a_template_is_not_rolled_back(replication: Replication) -> None:
     with pytest.raises(KvorumError, match="VM 100 is a template"):
         await go_back(replication, first.id)
     assert replication.source.manager.registry.lock(100) == ""
+
+
+async def test_a_repeated_rollback_keeps_the_state_before_it(
+    replication: Replication, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def failing(*_: object) -> int:
+        raise KvorumError("the connection has ended")
+
+    await replication.world.shared.write("replication.cfg", "local: 100-0\n\ttarget n2\n")
+    first = await replication.run()
+    with monkeypatch.context() as patched, pytest.raises(KvorumError, match="VM 100 stays locked"):
+        patched.setattr("kvorum.replication.rollback.copy", failing)
+        await go_back(replication, first.id)
+    _, saved = replication.replica().points
+    await go_back(replication, first.id)
+    assert saved in replication.replica().points
