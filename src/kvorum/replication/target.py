@@ -266,8 +266,12 @@ class Receiver:
             del self._after[job]
             await self._end(job)
 
+    def _transport(self) -> dict[str, str]:
+        """Return the cluster's option ``replication``, with the parts that it lacks from ``migration``."""
+        return cluster_transport(self._store) | cluster_transport(self._store, "replication")
+
     def _tls(self, job: str) -> Path | None:
-        insecure = cluster_transport(self._store).get("type") == "insecure"
+        insecure = self._transport().get("type") == "insecure"
         return None if insecure else self._run / f"{job}.tls"
 
     async def _end(self, job: str) -> None:
@@ -302,11 +306,15 @@ class Receiver:
         }
 
     def _address(self) -> str:
-        """Return this node's address in the network for migrations, or else the one on its first link."""
-        if wanted := cluster_transport(self._store).get("network", ""):
-            if why := network.problem(wanted, network.own_addresses(), self._store.node):
-                raise ReplicationError(why)
-            return network.within(wanted, network.own_addresses())[0]
+        """Return this node's address in the network for replication, or else the one on its first link."""
+        if wanted := self._transport().get("network", ""):
+            found = network.within(wanted, network.own_addresses())
+            if len(found) != 1:
+                raise ReplicationError(
+                    f"node '{self._store.node}' needs one address in the network {wanted}, but has "
+                    f"{len(found)}; choose another network with the option 'replication' in datacenter.cfg"
+                )
+            return found[0]
         return self._store.membership.address_of(self._store.node) or "127.0.0.1"
 
 

@@ -309,3 +309,21 @@ async def test_a_takeover_on_zfs_gets_past_the_snapshot_of_an_interrupted_run(
     await kind.snapshot(volume, "replica-0123456789abcdef")  # its record was never written
     await replication.take_over()
     assert replication.world.nodes["n2"].manager.registry.config(100).disks["scsi0"].volume == volume
+
+
+@pytest.mark.parametrize(
+    ("options", "encrypted", "address"),
+    [
+        ("replication: insecure", False, "127.0.0.1"),
+        ("migration: insecure,network=127.0.2.0/24\nreplication: secure", True, "127.0.2.1"),
+        ("migration: insecure,network=127.0.2.0/24\nreplication: network=127.0.3.0/24", False, "127.0.3.1"),
+    ],
+)
+async def test_the_option_for_replication_overrides_that_for_migration_part_by_part(
+    replication: Replication, monkeypatch: pytest.MonkeyPatch, options: str, encrypted: bool, address: str
+) -> None:
+    monkeypatch.setattr(target.network, "own_addresses", lambda: ["127.0.2.1", "127.0.3.1"])
+    await replication.world.shared.write("datacenter.cfg", f"{options}\n")
+    await replication.run()
+    endpoint = await replication.receiver.open("100-0")
+    assert (bool(endpoint.key), endpoint.address) == (encrypted, address)

@@ -38,13 +38,13 @@ def transport(ctx: Context, type: str | None = None, network: str | None = None)
     )
 
 
-def cluster_transport(store: Store) -> dict[str, str]:
-    """Returns the cluster's option ``migration``. Raises ``GuestError`` if it is invalid."""
+def cluster_transport(store: Store, option: str = "migration") -> dict[str, str]:
+    """Returns the cluster's option ``migration`` or ``replication``. Raises ``GuestError`` if invalid."""
     try:
-        return _options(cluster_option(store, "migration"))
+        return _options(cluster_option(store, option))
     except ValueError as error:
         raise GuestError(
-            f"can't read the option 'migration' of the cluster: {error}; correct it in datacenter.cfg"
+            f"can't read the option '{option}' of the cluster: {error}; correct it in datacenter.cfg"
         ) from None
 
 

@@ -73,7 +73,7 @@ class Options(Parameters):
         None, ge=1, description="Is stored, but has no effect: use 'max-workers' of the bulk action."
     )
     migration: Annotated[str, _Checked("migration")] | None = Field(
-        None, description="The encryption and the network for migration and replication."
+        None, description="The encryption and the network for migration, and the default for replication."
     )
     migration_unsecure: str | None = Field(None, description="Is stored, but has no effect: use 'migration'.")
     next_id: Annotated[str, _Checked("next-id")] | None = Field(
@@ -89,7 +89,8 @@ class Options(Parameters):
         description="Is stored, but has no effect.",
     )
     replication: Annotated[str, _Checked("replication")] | None = Field(
-        None, description="Is stored, but has no effect: 'migration' also applies to replication."
+        None,
+        description="The encryption and the network for replication. Defaults come from 'migration'.",
     )
     tag_style: Annotated[str, _Checked("tag-style")] | None = Field(
         None, alias="tag-style", description="Is stored, but has no effect."
