@@ -246,3 +246,11 @@ async def test_an_empty_setting_of_a_storage_is_not_set_and_removes_one(world: W
     with pytest.raises(ParameterError) as caught:
         await world.call("PUT", "/storage/usb", {"shared": ""})
     assert "send delete=shared" in caught.value.errors["shared"]
+
+
+@pytest.mark.parametrize(("suffix", "format"), [("raw", "qcow2"), ("qcow2", "raw")])
+async def test_a_name_that_contradicts_the_format_is_refused(world: World, suffix: str, format: str) -> None:
+    given = {"vmid": "100", "filename": f"vm-100-disk-0.{suffix}", "size": "1M", "format": format}
+    with pytest.raises(ParameterError) as caught:
+        await world.call("POST", "/nodes/n1/storage/local/content", given)
+    assert f"end it with '.{format}'" in caught.value.errors["filename"]

@@ -129,6 +129,10 @@ async def allocate(ctx: Context, p: AllocateParameters) -> str:
     if p.filename and not re.fullmatch(rf"vm-{p.vmid}-[A-Za-z0-9_.-]+", p.filename):
         raise ParameterError({"filename": f"'{p.filename}' must start with 'vm-{p.vmid}-'"})
     suffix = p.filename.rpartition(".")[2]
+    if p.format in ("raw", "qcow2") and suffix in ("raw", "qcow2") and suffix != p.format:
+        raise ParameterError(
+            {"filename": f"'{p.filename}' does not match the format {p.format}; end it with '.{p.format}'"}
+        )
     format = p.format or (suffix if suffix in kind.capabilities.formats else None)
     async with ctx.service(HalfMade).making() as reserving:
         return str(await kind.allocate(p.vmid, size, format, p.filename or None, reserving))
