@@ -106,3 +106,13 @@ async def test_settings_of_every_kind_have_the_types_of_the_schema(world: World)
     found = await world.call("GET", "/storage/ceph")
     assert isinstance(found, dict)
     assert found.items() >= (dict.fromkeys(flags, True) | dict.fromkeys(numbers, 4)).items()
+
+
+async def test_an_appliance_is_read_only_from_a_server_that_answers(world: World, tmp_path: Path) -> None:
+    await world.call("POST", "/storage", {
+        "type": "nfs", "storage": "nas", "server": "192.0.2.10", "export": "/x", "content": "import",
+        "path": str(tmp_path / "pve/nas"),
+    })  # fmt: skip
+    world.server.answers = False
+    with pytest.raises(KvorumError, match="storage 'nas'"):
+        await world.call("GET", "/nodes/n1/storage/nas/import-metadata", {"volume": "nas:import/a.ova"})

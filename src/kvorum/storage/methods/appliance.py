@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import Annotated, NotRequired, TypedDict
 
 from pydantic import Field
@@ -56,8 +55,8 @@ async def metadata(ctx: Context, p: MetadataParameters) -> Metadata:
         raise ParameterError(
             {"volume": f"'{p.volume[:80]}' is not an appliance; write {p.storage}:import/NAME.ova"}
         )
-    path = ctx.service(Storages).of(volume).path(volume)
-    machine = await asyncio.to_thread(ova.read, path)
+    kind = ctx.service(Storages).of(volume)
+    machine = await kind.access(ova.read, kind.path(volume))
     beside = f"{volume}/" if name.lower().endswith(".ova") else f"{p.storage}:import/"
     return {
         "type": "vm",
