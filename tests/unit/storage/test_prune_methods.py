@@ -125,3 +125,19 @@ async def test_wrong_rules_are_named_with_their_source(world: World) -> None:
     await world.configure("\tprune-backups keep-last=some\n")
     with pytest.raises(StorageConfigError, match="storage 'local': prune-backups: keep-last=some"):
         await world.pruned({})
+
+
+@pytest.mark.parametrize(
+    ("granted", "vmids"),
+    [
+        ("/storage/local Datastore.Audit", set()),
+        ("/vms/100 VM.Audit", {100}),
+        ("/vms/101 VM.Backup", {101}),
+        ("/storage/local Datastore.Allocate", {100, 101}),
+    ],
+)
+async def test_a_preview_has_only_backups_that_the_caller_may_see_or_prune(
+    world: World, granted: str, vmids: set[int]
+) -> None:
+    rows = await preview(world.context(Granted(granted)), parameters())
+    assert {row["vmid"] for row in rows} == vmids

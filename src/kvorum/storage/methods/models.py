@@ -45,3 +45,12 @@ def is_visible(ctx: Context, storage: str) -> bool:
     """Returns whether the caller may see a storage."""
     path = f"/storage/{storage}"
     return ctx.allowed(path, "Datastore.Audit") or ctx.allowed(path, "Datastore.AllocateSpace")
+
+
+def may(ctx: Context, storage: str, vmid: int | None, privilege: str) -> bool:
+    """Returns whether the caller has a privilege on the VM of a volume, or manages the whole storage."""
+    return (
+        vmid is None
+        or ctx.allowed(f"/storage/{storage}", "Datastore.Allocate")
+        or ctx.allowed(f"/vms/{vmid}", privilege)
+    )

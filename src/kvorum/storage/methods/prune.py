@@ -24,7 +24,7 @@ from kvorum.interface import (
 )
 from kvorum.storage import prune
 from kvorum.storage.errors import StorageConfigError, StorageError
-from kvorum.storage.methods.models import AUDIT
+from kvorum.storage.methods.models import AUDIT, may
 from kvorum.storage.prune import Backup
 from kvorum.storage.storages import Storages
 
@@ -57,7 +57,11 @@ class PruneRow(TypedDict):
 async def preview(ctx: Context, p: PruneParameters) -> list[PruneRow]:
     """Get prune information for backups. NOTE: this is only a preview and might not be what a subsequent
     prune call does if backups are removed/added in the meantime."""
-    return [_row(backup) for backup in await _judged(ctx, p, _rules(ctx, p))]
+    return [
+        _row(backup)
+        for backup in await _judged(ctx, p, _rules(ctx, p))
+        if any(may(ctx, p.storage, backup.vmid, privilege) for privilege in ("VM.Audit", "VM.Backup"))
+    ]
 
 
 @method("DELETE", _PATH, permission=LoggedIn(), where=Where.NODE, protected=True, task=True,

@@ -39,6 +39,7 @@ from kvorum.storage.methods.models import (
     NodeStoragePath,
     Row,
     is_visible,
+    may,
     volume_id,
 )
 from kvorum.storage.storages import Storages
@@ -104,7 +105,7 @@ class CopyParameters(VolumePath):
 async def content(ctx: Context, p: ContentParameters) -> list[Volume]:
     """List storage content. Images and backups are listed only for VMs that the caller may see."""
     found = await ctx.service(Storages).content(p.storage, p.vmid, split_list(p.content or ""))
-    return [volume for volume in found if _may(ctx, p.storage, volume.vmid, "VM.Audit")]
+    return [volume for volume in found if may(ctx, p.storage, volume.vmid, "VM.Audit")]
 
 
 @method(
@@ -117,7 +118,7 @@ async def content(ctx: Context, p: ContentParameters) -> list[Volume]:
 )
 async def allocate(ctx: Context, p: AllocateParameters) -> str:
     """Allocate disk images."""
-    if not _may(ctx, p.storage, p.vmid, "VM.Config.Disk"):
+    if not may(ctx, p.storage, p.vmid, "VM.Config.Disk"):
         raise PermissionDenied(f"Permission check failed (/vms/{p.vmid}, VM.Config.Disk)")
     match = _SIZE.fullmatch(p.size)
     if not match:
@@ -153,7 +154,7 @@ async def volume_attributes(ctx: Context, p: VolumePath) -> Row:
     storages = ctx.service(Storages)
     path = storages.of(volume).location(volume)
     for found in await storages.content(volume.storage):
-        if found.volid == str(volume) and _may(ctx, volume.storage, found.vmid, "VM.Audit"):
+        if found.volid == str(volume) and may(ctx, volume.storage, found.vmid, "VM.Audit"):
             return {
                 "path": path,
                 "format": found.format,
@@ -253,12 +254,3 @@ async def volume_path(ctx: Context, p: PathQuestion) -> str:
     volume = volume_id(p.volume, None)
     storages = ctx.service(Storages)
     return storages.of(volume).location(volume)
-
-
-def _may(ctx: Context, storage: str, vmid: int | None, privilege: str) -> bool:
-    """Returns whether the caller has a privilege on the VM of a volume, or manages the whole storage."""
-    return (
-        vmid is None
-        or ctx.allowed(f"/storage/{storage}", "Datastore.Allocate")
-        or ctx.allowed(f"/vms/{vmid}", privilege)
-    )
