@@ -93,6 +93,7 @@ class Changes:
             config = self._registry.config(vmid)
             self._manager.check_unlocked(config, skiplock)
             options.check()
+            _check_protection(config, options)
             guest = self._manager.running(vmid)
             running = guest is not None
             if guest is not None:
@@ -100,7 +101,7 @@ class Changes:
             going = options.delete & config.unused.keys()
             going |= _cloudinit_drives(config, options.delete | options.changes.keys())
             if not running:
-                going |= config.pending.forced | (options.delete if options.destroy else frozenset())
+                going |= config.doomed | (options.delete if options.destroy else frozenset())
             async with self._unfinished.operation(
                 vmid, "change of the configuration", volumes=_volumes(config, going)
             ) as under_way:
@@ -271,7 +272,7 @@ class Changes:
     ) -> GuestConfig:
         """Record that QEMU has applied a setting, so that it is no longer pending."""
         if then is not config:
-            doomed = _volumes(config, (config.pending.forced & {key}) | _cloudinit_drives(config, {key}))
+            doomed = _volumes(config, (config.doomed & {key}) | _cloudinit_drives(config, {key}))
             async with self._unfinished.operation(config.vmid, "removal of a drive", volumes=doomed):
                 await self._registry.replace(config, then, who=who)
         guest.config = then
@@ -285,6 +286,19 @@ def _waits(config: GuestConfig, key: str) -> bool:
 def _awaited(config: GuestConfig, guest: RunningGuest) -> set[str]:
     """Returns the settings whose devices the guest may have been asked to release."""
     return {*config.pending.changes, *config.pending.delete, *guest.record.leaving}
+
+
+def _check_protection(config: GuestConfig, options: ConfigChange) -> None:
+    """Raise ``GuestError`` if a change would destroy a disk of a protected guest."""
+    if not config.flag("protection"):
+        return
+    keys = options.delete if options.destroy else options.delete & config.unused.keys()
+    for key in sorted(keys - _cloudinit_drives(config, keys)):
+        if _volumes(config, {key}):
+            raise GuestError(
+                f"can't remove {key} of VM {config.vmid} - protection mode enabled; run 'qm set "
+                f"{config.vmid} --protection 0' first"
+            )
 
 
 def _check_revert(config: GuestConfig, leaving: Set[str]) -> None:
@@ -316,7 +330,8 @@ def settled(config: GuestConfig, options: ConfigChange) -> GuestConfig:
     now = reverted(config, options.revert)
     pending = now.pending.stage(options.changes, options.delete)
     bare = now.with_pending(pending.left())
-    destroy = now.pending.forced | (options.delete if options.destroy else frozenset())
+    protects = options.changes.get("protection") == "1"
+    destroy = (frozenset() if protects else now.doomed) | (options.delete if options.destroy else frozenset())
     return keeping_what_waited(now, bare.changed(pending.changes, frozenset(pending.delete), destroy))
 
 
@@ -363,5 +378,5 @@ def promoted(config: GuestConfig, key: str) -> GuestConfig:
     rest = config.with_pending(pending.revert({key}))
     if key in pending.delete:
         going = frozenset({key})
-        return rest.changed({}, going, going & pending.forced)
+        return rest.changed({}, going, going & config.doomed)
     return rest.changed({key: pending.changes[key]}, frozenset())

@@ -469,3 +469,34 @@ async def test_affinity_and_limits_change_while_the_guest_runs(node: Node) -> No
     await change(node, {"affinity": "0", "cpulimit": "0.5", "cpuunits": "50"})
     assert not config(node).pending
     assert os.sched_getaffinity(pid) == {0}
+
+
+@pytest.mark.parametrize("running", [False, True])
+async def test_the_volumes_of_a_protected_guest_are_not_deleted(node: Node, running: bool) -> None:
+    await change(node, {"sata0": "local:0.01", "sata1": "local:0.01", "protection": "1"})
+    await change(node, {}, "sata1")
+    if running:
+        await node.manager.start(100)
+    before = config(node).document.render()
+    with pytest.raises(GuestError, match="can't remove sata0 of VM 100 - protection mode enabled"):
+        await change(node, {}, "sata0", destroy=True)
+    with pytest.raises(GuestError, match="can't remove unused0 of VM 100 - protection mode enabled"):
+        await change(node, {}, "unused0")
+    assert config(node).document.render() == before
+    assert len(volumes(node.storages)) == 2
+
+
+@pytest.mark.parametrize("protected_while", ["running", "stopped"])
+async def test_a_pending_deletion_keeps_the_volume_once_the_guest_is_protected(
+    node: Node, protected_while: str
+) -> None:
+    await change(node, {"sata0": "local:0.01"})
+    await node.manager.start(100)
+    await change(node, {}, "sata0", destroy=True)
+    if protected_while == "stopped":
+        await node.manager.stop(100)
+    await change(node, {"protection": "1"})
+    await node.manager.stop(100)
+    await node.manager.start(100)
+    assert len(volumes(node.storages)) == 1
+    assert {"sata0", "unused0"} & config(node).settings.keys() == {"unused0"}

@@ -58,7 +58,7 @@ MEANINGS: Mapping[str, str] = {
     "onboot": "Start the VM when its node has booted.",
     "ostype": "The guest's operating system. Some details of the virtual hardware depend on it.",
     "parallel": _NOT_SUPPORTED,
-    "protection": "Refuse to destroy the VM. Single disks can still be removed.",
+    "protection": "Refuse to destroy the VM or to delete its disks. Disks can still be detached.",
     "reboot": "Allow the guest to reboot. Without it, a reboot stops the VM.",
     "rng0": "A source of random numbers for the guest.",
     "sata": "A SATA disk or CD drive.",

@@ -119,6 +119,11 @@ class GuestConfig:
         pending = self.pending
         return self.with_pending(pending.left()).changed(pending.changes, frozenset(pending.delete))
 
+    @property
+    def doomed(self) -> frozenset[str]:
+        """The drives whose pending deletion destroys their volumes. A protected guest has none."""
+        return frozenset() if self.flag("protection") else self.pending.forced
+
     def text(self, key: str, default: str = "") -> str:
         """Returns a setting as text."""
         return self.settings.get(key, default)
