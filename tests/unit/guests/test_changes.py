@@ -500,3 +500,18 @@ async def test_a_pending_deletion_keeps_the_volume_once_the_guest_is_protected(
     await node.manager.start(100)
     assert len(volumes(node.storages)) == 1
     assert {"sata0", "unused0"} & config(node).settings.keys() == {"unused0"}
+
+
+@pytest.mark.parametrize("user", ["snapshot", "guest"])
+async def test_a_pending_deletion_keeps_a_volume_that_is_still_needed(node: Node, user: str) -> None:
+    await change(node, {"sata0": "local:0.01"})
+    drive = f"sata0: {config(node).settings['sata0']}\n"
+    text = f"{BASE}{drive}\n[PENDING]\ndelete: !sata0\n"
+    if user == "snapshot":
+        text += f"\n[before]\n{drive}"
+    else:
+        await node.store.write("nodes/n1/qemu-server/101.conf", drive)
+    await node.store.write("nodes/n1/qemu-server/100.conf", text)
+    await node.manager.start(100)
+    assert len(volumes(node.storages)) == 1
+    assert {"sata0", "unused0"} & config(node).settings.keys() == {"unused0"}

@@ -12,6 +12,8 @@ from kvorum.guests.cloudinit import CloudInit
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_cloudinit, owned
 from kvorum.guests.registry import Registry
+from kvorum.guests.volumes.in_use import guests_naming
+from kvorum.guests.volumes.references import named
 from kvorum.storage import Storages
 
 Say = Callable[[str], None]
@@ -36,6 +38,10 @@ async def applied(registry: Registry, storages: Storages, config: GuestConfig, s
     for key, disk in after.unused.items():
         volume = owned(config.vmid, disk)
         if disk.file in doomed and volume is not None:
+            others = guests_naming(registry.store, storages, volume) - {registry.path(config.vmid)}
+            if others or any(each.volume == volume and each.key != key for each in named(after)):
+                say(f"{key}: '{disk.file}' is kept as an unused disk, because a snapshot or a VM needs it")
+                continue
             try:
                 await storages.of(volume).free(volume)
             except KvorumError as error:

@@ -26,6 +26,7 @@ from kvorum.core.intents import Intent, IntentLog
 from kvorum.guests.config.drives import is_own
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.volumes.in_use import guests_naming
 from kvorum.guests.volumes.settling import Settler
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages
@@ -282,16 +283,7 @@ class Unfinished(Settler):
 
     def _owned(self, volume: VolumeId) -> bool:
         """Returns whether any guest on this node names a volume, or on any node if the storage is shared."""
-        entries = {entry.id: entry for entry in self._storages.config().entries}
-        entry = entries.get(volume.storage)
-        shared = entry is not None and entry.shared
-        named = re.compile(rf"(?<![\w.-]){re.escape(str(volume))}(?![\w.-])")
-        for node in self._store.names("nodes") if shared else (self._store.node,):
-            for name in self._store.names(f"nodes/{node}/qemu-server"):
-                file = self._store.read(f"nodes/{node}/qemu-server/{name}")
-                if file is not None and named.search(file.text):
-                    return True
-        return False
+        return bool(guests_naming(self._store, self._storages, volume))
 
 
 def _digest(data: bytes) -> str:
