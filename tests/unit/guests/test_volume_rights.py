@@ -238,3 +238,22 @@ async def test_a_storage_shows_and_makes_volumes_of_ones_own_guests_alone(tenant
         await tenants.call(
             f"POST {content}", OWNER, storage="local", vmid=200, filename="vm-200-x.raw", size="1M"
         )
+
+
+@pytest.mark.parametrize(
+    ("name", "given"),
+    [
+        (f"PUT {_VM}/resize", {"disk": "scsi0", "size": "+1M"}),
+        (f"PUT {_VM}/config", {"vmstatestorage": "local"}),
+        (f"POST {_VM}/clone", {"newid": 101, "vmid": 102}),
+    ],
+)
+async def test_space_on_a_storage_is_only_taken_with_the_right_to_it(
+    tenants: Tenants, name: str, given: dict[str, object]
+) -> None:
+    text = "ide2: local:102/vm-102-cloudinit.qcow2,media=cdrom\n"
+    await tenants.store.write("nodes/n1/qemu-server/102.conf", text)
+    rights = {*OWNER, (f"/vms/{MINE}", "VM.Config.Options"), ("/vms/102", "VM.Clone")}
+    with pytest.raises(PermissionDenied, match=r"/storage/local, Datastore\.AllocateSpace"):
+        await tenants.call(name, rights - {("/storage/local", "Datastore.AllocateSpace")}, **given)
+    await tenants.call(name, rights, **given)

@@ -123,8 +123,11 @@ async def clone(ctx: Context, p: CloneParameters) -> Work:
     check_copied(ctx, config, original)
     touched = [kind.id for copy in copies for kind in (copy.source, copy.target)]
     clone_options = replace(clone_options, rate_kib_s=rate_kib_s(ctx, "clone", p.bwlimit, touched))
-    for copy in copies:
-        path = f"/storage/{copy.target.id}"
+    cloudinit = plan.cloudinit_drives(config, clone_options.snapshot).values()
+    targets = {copy.target.id for copy in copies}
+    targets |= {p.storage or disk.volume.storage for disk in cloudinit if disk.volume is not None}
+    for storage in sorted(targets):
+        path = f"/storage/{storage}"
         if not ctx.allowed(path, "Datastore.AllocateSpace"):
             raise PermissionDenied(f"Permission check failed ({path}, Datastore.AllocateSpace)")
     volumes = [copy.disk.volume for copy in copies if copy.disk.volume is not None]

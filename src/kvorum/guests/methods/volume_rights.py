@@ -34,7 +34,7 @@ ATTACH, COPY = "VM.Config.Disk", "VM.Clone"
 def check_drive_rights(
     ctx: Context, vmid: int, settings: Mapping[str, str], present: GuestConfig | None
 ) -> None:
-    """Check that the caller may use the drives in these settings. Call this before creating them.
+    """Check that the caller may use the drives and the ``vmstatestorage`` in these settings.
 
     ``present`` is the guest's configuration, or ``None`` for a new guest. Raises ``PermissionDenied``, and
     ``ParameterError`` for a volume that can't be a disk.
@@ -42,6 +42,8 @@ def check_drive_rights(
     for key, value in settings.items():
         if is_disk_key(key) or (key.startswith("unused") and key[6:].isdigit()):
             _check_drive(ctx, vmid, key, Disk.parse(value), present)
+        elif key == "vmstatestorage" and (present is None or value != present.text(key)):
+            _need(ctx, f"/storage/{value}", "Datastore.AllocateSpace")
 
 
 def _check_drive(ctx: Context, vmid: int, key: str, disk: Disk, present: GuestConfig | None) -> None:
@@ -100,6 +102,7 @@ def check_resized(ctx: Context, config: GuestConfig, key: str) -> None:
         raise GuestError(f"VM {config.vmid}: {key}: {why}")
     if disk.volume is not None:
         check_volume(ctx, config.vmid, disk.volume, ATTACH)
+        _need(ctx, f"/storage/{disk.volume.storage}", "Datastore.AllocateSpace")
 
 
 def check_copied(ctx: Context, config: GuestConfig, settings: Mapping[str, str]) -> None:
