@@ -257,3 +257,8 @@ async def test_space_on_a_storage_is_only_taken_with_the_right_to_it(
     with pytest.raises(PermissionDenied, match=r"/storage/local, Datastore\.AllocateSpace"):
         await tenants.call(name, rights - {("/storage/local", "Datastore.AllocateSpace")}, **given)
     await tenants.call(name, rights, **given)
+
+
+async def test_a_clone_into_a_missing_pool_is_refused_before_it_is_made(tenants: Tenants) -> None:
+    with pytest.raises(ParameterError, match="pool 'nowhere' does not exist"):
+        await tenants.call(f"POST {_VM}/clone", OWNER, newid=101, pool="nowhere")

@@ -7,6 +7,7 @@ from typing import Literal
 
 from pydantic import Field
 
+from kvorum.access import read_users
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.guests.clone import plan
 from kvorum.guests.clone.clone import Clones
@@ -103,6 +104,8 @@ async def clone(ctx: Context, p: CloneParameters) -> Work:
             options.check("name", p.name)
         except ValueError as error:
             raise ParameterError({"name": str(error)}) from None
+    if p.pool and p.pool not in read_users(ctx.store).pools:
+        raise ParameterError({"pool": f"pool '{p.pool}' does not exist"})
     clone_options = CloneOptions(
         vmid=p.vmid,
         newid=p.newid,
