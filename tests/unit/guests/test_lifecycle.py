@@ -9,6 +9,7 @@ import shutil
 import signal
 from collections.abc import AsyncIterator
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import guests_world
 import pytest
@@ -277,3 +278,23 @@ async def test_a_guest_is_suspended_goes_on_and_is_asked_things(node: Node) -> N
     assert await node.manager.need_running(100).refresh() == "running"
     with pytest.raises(GuestError, match="No QEMU guest agent configured"):
         node.manager.agent(100)
+
+
+async def test_a_hookscript_accompanies_a_rollback_with_memory(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def without_memory(manager: object, config: object, machine: str, cpu: str) -> object:
+        guest = await node.manager.starter.start(config)
+        node.manager.adopt(guest)
+        return guest
+
+    monkeypatch.setattr("kvorum.guests.snapshots.snapshots.begin_qemu", without_memory)
+    monkeypatch.setattr("kvorum.guests.snapshots.memory.load", AsyncMock())
+    phases = await hookscript(node)
+    state = await node.storages.get("local").allocate(100, 1 << 20, "raw", "vm-100-state-one.raw")
+    text = SMALL + "hookscript: local:snippets/hook.sh\n"
+    await configure(node, f"{text}\n[one]\n{text}vmstate: {state}\n")
+    await node.snapshots.roll_back(100, "one", who="root@pam", log=guests_world.Lines())
+    assert node.manager.running(100) is not None
+    assert phases.exists()
+    assert phases.read_text().split() == ["pre-start", "post-start"]

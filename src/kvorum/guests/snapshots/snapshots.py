@@ -18,6 +18,8 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
+from kvorum.guests.lifecycle import hooks
+from kvorum.guests.lifecycle.hooks import Phase
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.snapshots import memory, tree
@@ -201,6 +203,7 @@ class Snapshots(Settler):
         """Start QEMU with the saved machine type and CPU, and resume the guest with the saved memory."""
         starter = self._manager.starter
         path = self._storages.of(volume).path(volume)
+        await hooks.run(self._storages, config, Phase.PRE_START, log.line)
         await asyncio.to_thread(starter.resources.own_volume, config.vmid, volume, path)
         guest = await begin_qemu(
             self._manager,
@@ -220,6 +223,7 @@ class Snapshots(Settler):
             raise
         starter.note(guest, msgspec.structs.replace(guest.record, standing=False))
         log.line(f"VM {config.vmid} is running again ({guest.record.machine}, pid {guest.record.pid})")
+        await hooks.run_gently(self._storages, config, Phase.POST_START, log.line)
 
     # Deleting
 
