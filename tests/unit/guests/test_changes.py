@@ -11,13 +11,16 @@ from typing import Any
 import guests_world
 import pytest
 from guests_world import MemoryStore, Node
+from stand_ins import Everything
 
 from kvorum.core.errors import Conflict, OutcomeUnknown, ParameterError
 from kvorum.guests.change import Changes, ConfigChange
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError, QmpError
+from kvorum.guests.methods.disks import ImportParameters, import_disk
 from kvorum.guests.qemu import usb
 from kvorum.guests.qemu.qmp import Monitor
+from kvorum.interface import Context, Identity, Services
 from kvorum.storage import Storages
 
 pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no qemu-system-x86_64 here")
@@ -515,3 +518,23 @@ async def test_a_pending_deletion_keeps_a_volume_that_is_still_needed(node: Node
     await node.manager.start(100)
     assert len(volumes(node.storages)) == 1
     assert {"sata0", "unused0"} & config(node).settings.keys() == {"unused0"}
+
+
+async def test_a_disk_that_is_imported_into_a_running_guest_is_plugged_or_pending(
+    node: Node, tmp_path: Path
+) -> None:
+    await change(node, {"sata0": "local:0.01"})
+    await node.manager.start(100)
+    in_use, image = config(node).settings["sata0"], tmp_path / "image.raw"
+    image.write_bytes(bytes(1 << 20))
+    services = Services()
+    for service in (node.manager, node.storages, node.unfinished):
+        services.add(type(service), service)
+    ctx = Context(node.store, services, Identity("root@pam"), Everything())
+    for key in ("sata0", "scsi1"):
+        given = {"node": "n1", "vmid": 100, "source": str(image), "storage": "local", "format": "raw"}
+        work = await import_disk(ctx, ImportParameters.model_validate({**given, "target-disk": key}))
+        await work.run(guests_world.Lines())
+    assert config(node).settings["sata0"] == in_use
+    assert "sata0" in config(node).pending.changes
+    assert "scsi1" in await devices(node)

@@ -267,7 +267,8 @@ async def import_disk(ctx: Context, p: ImportParameters) -> Work:
                 p.vmid, Path(p.source), p.format, log.progress, under_way.reserving, rate * 1024
             )
             config = manager.registry.config(p.vmid)
-            key = wanted or free_key("unused", config.settings)
+            running = manager.running(p.vmid) is not None
+            key = wanted if wanted and not running else free_key("unused", config.settings)
             size = await kind.size(made)
             disk = (
                 Disk(str(made), {})
@@ -281,6 +282,10 @@ async def import_disk(ctx: Context, p: ImportParameters) -> Work:
         log.line(f"{key}: successfully imported disk '{made}'")
         if sentence:
             log.line(sentence)
+        if wanted and running:
+            log.line(f"{wanted}: attaching '{made}' to the running VM")
+            attach = ConfigChange({wanted: str(Disk(str(made), {}).with_volume(made, size))})
+            await changes_of(ctx).make(p.vmid, attach, who=who, say=log.line)
 
     return Work("imgcopy", str(p.vmid), run)
 
