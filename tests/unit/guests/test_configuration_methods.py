@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
@@ -9,12 +10,14 @@ from guests_world import MemoryStore
 from method_world import World
 
 from kvorum.core.errors import Conflict, ParameterError
-from kvorum.guests.config import GuestConfig, options
+from kvorum.guests.config import Disk, GuestConfig, options
 from kvorum.guests.config.drives import is_disk_key, kept_volumes, taken_up
+from kvorum.guests.methods import configuration, disks
 from kvorum.guests.methods.configuration import ConfigParameters
 from kvorum.guests.methods.parameters import emptied, settings_of
 from kvorum.guests.preconditions import check_drives
 from kvorum.guests.registry import Registry
+from kvorum.guests.replicated import GuestReplication
 from kvorum.guests.volumes.creation import generated
 
 CONFIG = GuestConfig.parse(
@@ -116,3 +119,41 @@ async def test_a_cd_that_is_not_there_is_refused_at_once(tmp_path: Path) -> None
     with pytest.raises(ParameterError) as refused:
         await check_drives(world.node.storages, {"ide2": "local:iso/b.iso,media=cdrom"})
     assert "'local:iso/b.iso' does not exist" in refused.value.errors["ide2"]
+
+
+class Unreplicable(GuestReplication):
+    """Refuses every drive that takes part in replication."""
+
+    def check_drives(self, vmid: int, drives: Mapping[str, str]) -> None:
+        if refused := [key for key, text in drives.items() if Disk.parse(text).flag("replicate", True)]:
+            raise ParameterError(dict.fromkeys(refused, f"VM {vmid} can't replicate it"))
+
+
+@pytest.fixture
+async def replicated(tmp_path: Path) -> World:
+    world = World(tmp_path)
+    await world.setup()
+    for vmid, more in ((100, ",replicate=0"), (101, "")):
+        volume = await world.node.storages.get("local").allocate(vmid, 1 << 20, "raw")
+        await world.store.write(f"nodes/n1/qemu-server/{vmid}.conf", f"scsi0: {volume}{more}\n")
+    world.context.services.add(GuestReplication, Unreplicable())
+    return world
+
+
+async def test_a_disk_that_is_not_replicated_may_move_to_any_storage(replicated: World) -> None:
+    await replicated.do(disks.move, {"disk": "scsi0", "storage": "local", "format": "qcow2", "delete": True})
+    assert "vm-100-disk-0.raw" not in replicated.images
+
+
+@pytest.mark.parametrize("way", ["set", "import", "reassign"])
+async def test_every_disk_that_joins_a_replication_is_checked(replicated: World, way: str) -> None:
+    image = replicated.root / "vz/images/101/vm-101-disk-0.raw"
+    with pytest.raises(ParameterError, match="VM 100 can't replicate it"):
+        if way == "set":
+            await replicated.do(configuration.update, {"scsi0": "local:100/vm-100-disk-0.raw"})
+        elif way == "import":
+            given = {"source": str(image), "storage": "local", "format": "raw", "target-disk": "scsi1"}
+            await replicated.do(disks.import_disk, {**given})
+        else:
+            move = {"node": "n1", "vmid": 101, "disk": "scsi0", "target-vmid": 100, "target-disk": "scsi1"}
+            await disks.move(replicated.context, disks.MoveParameters.model_validate(move))

@@ -307,7 +307,7 @@ def _options(ctx: Context, p: ConfigBase) -> ConfigChange:
     present = ctx.service(GuestManager).registry.config(p.vmid)
     check_change(ctx, settings, delete | revert, present)
     check_drive_rights(ctx, p.vmid, settings, present)
-    files = {disk.file for disk in present.disks.values()}
+    files = {disk.file for disk in present.disks.values() if disk.flag("replicate", True)}
     new = {k: v for k, v in settings.items() if is_disk_key(k) and Disk.parse(v).file not in files}
     guest_replication(ctx).check_drives(p.vmid, new)
     return ConfigChange(settings, delete, revert, p.force, import_rates_kib_s(ctx, settings, None))

@@ -156,9 +156,8 @@ def _move(ctx: Context, p: MoveParameters) -> Work:
         who=ctx.identity.name,
     )
     mover = Mover(ctx.service(GuestManager), ctx.service(Storages), ctx.service(Unfinished))
-    mover.check(options)
-    if not p.disk.startswith("unused"):
-        guest_replication(ctx).check_drives(p.vmid, {p.disk: f"{p.storage}:0"})
+    if disk := mover.check(options).disks.get(p.disk):
+        guest_replication(ctx).check_drives(p.vmid, {p.disk: str(Disk(f"{p.storage}:0", disk.options))})
 
     async def run(log: TaskLog) -> None:
         await mover.move(options, log)
@@ -198,6 +197,10 @@ def _reassign(ctx: Context, p: MoveParameters) -> Work:
     path = f"/storage/{volume.storage}"
     if not ctx.allowed(path, "Datastore.AllocateSpace"):
         raise PermissionDenied(f"Permission check failed ({path}, Datastore.AllocateSpace)")
+    if is_disk_key(wanted.target_key):
+        config = ctx.service(GuestManager).registry.config(p.vmid)
+        drive = {wanted.target_key: config.settings[p.disk]}
+        guest_replication(ctx).check_drives(p.target_vmid, drive)
 
     async def run(log: TaskLog) -> None:
         await reassigner.reassign(wanted, log)
@@ -253,6 +256,8 @@ async def import_disk(ctx: Context, p: ImportParameters) -> Work:
             {"target-disk": f"'{wanted}' is not a disk; write {', '.join(BUSES)}, then a number"}
         )
     kind = storages.get(p.storage)
+    if wanted:
+        guest_replication(ctx).check_drives(p.vmid, {wanted: f"{p.storage}:0"})
     rate = rate_kib_s(ctx, "restore", p.bwlimit, [p.storage])
     kind.check_new(p.format)
     await check_importable(Path(p.source), raw=p.format == "raw")
