@@ -9,8 +9,9 @@ from pathlib import Path
 import guests_world
 import pytest
 
-from kvorum.core.errors import ParameterError, PermissionDenied
+from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.guests.config.hardware import Startup
+from kvorum.guests.high_availability import HighAvailability, Wanted
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.lifecycle.start_order import Group, backwards, groups
 from kvorum.interface import Caller, Identity, Router, Services, Work
@@ -36,7 +37,7 @@ class Bulk:
     def __init__(self, node: object) -> None:
         self.node = node
         self.works: list[Work] = []
-        services = Services()
+        self.services = services = Services()
         services.add(GuestManager, node.manager)  # type: ignore[attr-defined]
         self.caller = Caller(node.store, services, Rights(), self)  # type: ignore[attr-defined]
 
@@ -118,3 +119,19 @@ async def test_a_guest_that_is_elsewhere_is_named(bulk: Bulk) -> None:
     with pytest.raises(ParameterError) as caught:
         await bulk.call("stopall", {"vms": "100,900"})
     assert caught.value.errors == {"vms": "VM 900 is not on node 'n1'"}
+
+
+class Refusing(HighAvailability):
+    """Manages VM 100, and has given up on it."""
+
+    def work(self, wanted: Wanted) -> Work | None:
+        if wanted.vmid == 100:
+            raise KvorumError(f"HA refuses to {wanted.action} vm:100")
+        return None
+
+
+async def test_a_guest_that_ha_refuses_does_not_keep_the_others_from_starting(bulk: Bulk) -> None:
+    bulk.services.add(HighAvailability, Refusing())
+    lines = await bulk.call("startall", {"force": "1"})
+    assert bulk.awake == [101]
+    assert "VM 100: HA refuses to start vm:100" in lines

@@ -198,13 +198,12 @@ async def _ask_ha(
     for vmid in vmids:
         try:
             work = high_availability(ctx).work(Wanted(action, vmid, ctx.identity.name, timeout))
+            if work is None:
+                others.append(vmid)
+            else:
+                await work.run(log)
         except KvorumError as error:
             log.warn(f"VM {vmid}: {error}")
-            continue
-        if work is None:
-            others.append(vmid)
-        else:
-            await work.run(log)
     return others
 
 
