@@ -135,3 +135,11 @@ async def test_a_guest_that_ha_refuses_does_not_keep_the_others_from_starting(bu
     lines = await bulk.call("startall", {"force": "1"})
     assert bulk.awake == [101]
     assert "VM 100: HA refuses to start vm:100" in lines
+
+
+async def test_resuming_a_hibernated_guest_is_passed_to_ha_like_a_start(bulk: Bulk) -> None:
+    bulk.services.add(HighAvailability, Refusing())
+    store = bulk.node.store  # type: ignore[attr-defined]
+    await store.write("nodes/n1/qemu-server/100.conf", f"{SMALL}lock: suspended\n")
+    with pytest.raises(KvorumError, match="HA refuses to start vm:100"):
+        await bulk.call("qemu/100/status/resume")

@@ -308,6 +308,8 @@ async def resume(ctx: Context, p: ResumeParameters) -> Work:
     manager = ctx.service(GuestManager)
     if manager.registry.config(p.vmid).lock == SUSPENDED and manager.running(p.vmid) is None:
         manager.check_quorum()
+        if (work := high_availability(ctx).work(Wanted("start", p.vmid, ctx.identity.name))) is not None:
+            return work
         return Work("qmresume", str(p.vmid), lambda log: manager.start(p.vmid, say=log.line))
     check_running(manager, p.vmid, skiplock=p.skiplock)
 
