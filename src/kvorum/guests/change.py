@@ -101,7 +101,7 @@ class Changes:
             going = options.delete & config.unused.keys()
             going |= _cloudinit_drives(config, options.delete | options.changes.keys())
             if not running:
-                going |= config.doomed | (options.delete if options.destroy else frozenset())
+                going |= config.to_destroy | (options.delete if options.destroy else frozenset())
             async with self._unfinished.operation(
                 vmid, "change of the configuration", volumes=_volumes(config, going)
             ) as under_way:
@@ -272,7 +272,7 @@ class Changes:
     ) -> GuestConfig:
         """Record that QEMU has applied a setting, so that it is no longer pending."""
         if then is not config:
-            doomed = _volumes(config, (config.doomed & {key}) | _cloudinit_drives(config, {key}))
+            doomed = _volumes(config, (config.to_destroy & {key}) | _cloudinit_drives(config, {key}))
             async with self._unfinished.operation(config.vmid, "removal of a drive", volumes=doomed):
                 await self._registry.replace(config, then, who=who)
         guest.config = then
@@ -331,7 +331,9 @@ def settled(config: GuestConfig, options: ConfigChange) -> GuestConfig:
     pending = now.pending.stage(options.changes, options.delete)
     bare = now.with_pending(pending.left())
     protects = options.changes.get("protection") == "1"
-    destroy = (frozenset() if protects else now.doomed) | (options.delete if options.destroy else frozenset())
+    destroy = (frozenset() if protects else now.to_destroy) | (
+        options.delete if options.destroy else frozenset()
+    )
     return keeping_what_waited(now, bare.changed(pending.changes, frozenset(pending.delete), destroy))
 
 
@@ -378,5 +380,5 @@ def promoted(config: GuestConfig, key: str) -> GuestConfig:
     rest = config.with_pending(pending.revert({key}))
     if key in pending.delete:
         going = frozenset({key})
-        return rest.changed({}, going, going & config.doomed)
+        return rest.changed({}, going, going & config.to_destroy)
     return rest.changed({key: pending.changes[key]}, frozenset())

@@ -120,7 +120,7 @@ class GuestConfig:
         return self.with_pending(pending.left()).changed(pending.changes, frozenset(pending.delete))
 
     @property
-    def doomed(self) -> frozenset[str]:
+    def to_destroy(self) -> frozenset[str]:
         """The drives whose pending deletion destroys their volumes. A protected guest has none."""
         return frozenset() if self.flag("protection") else self.pending.forced
 

@@ -33,7 +33,7 @@ async def applied(registry: Registry, storages: Storages, config: GuestConfig, s
     if not pending:
         return config
     await registry.replace(config, after, who="root@pam")
-    doomed = {disk.file for key, disk in config.disks.items() if key in config.doomed}
+    doomed = {disk.file for key, disk in config.disks.items() if key in config.to_destroy}
     await _free_cloudinit(storages, config, after, say)
     for key, disk in after.unused.items():
         volume = owned(config.vmid, disk)
