@@ -99,7 +99,7 @@ def test_meets_a_busy_machine_at_first():
         raise AssertionError("the node answered late")
 """
 _SHARED = "@__import__('pytest').mark.shared_lab"
-_FINE = {"tests/unit": "", "tests/lab": f"def test_own():\n    pass\n\n{_SHARED}\n"}
+_FINE = {"tests/unit": "", "tests/ui": "", "tests/lab": f"def test_own():\n    pass\n\n{_SHARED}\n"}
 
 
 def flaky(place: Path, folder: str, failures: int = 1, marker: str = "", name: str = "x") -> None:
@@ -136,7 +136,7 @@ def test_a_lab_test_that_passes_alone_leaves_the_run_green_and_is_named(tmp_path
     *_, unstable, _, last = said.splitlines()
     assert unstable.startswith("UNSTABLE tests/lab/test_x.py::test_meets_a_busy_machine_at_first - ")
     assert unstable.endswith("AssertionError: the node answered late")
-    assert " 4 passed, 1 rerun in " in last
+    assert " 5 passed, 1 rerun in " in last
 
 
 @pytest.mark.slow
@@ -153,7 +153,7 @@ def test_a_lab_test_that_fails_again_leaves_the_run_red(tmp_path: Path) -> None:
     status, said = whole_run(tmp_path)
     assert status == 1
     assert "UNSTABLE" not in said
-    assert " 1 failed, 3 passed in " in said.splitlines()[-1]
+    assert " 1 failed, 4 passed in " in said.splitlines()[-1]
 
 
 @pytest.mark.slow
@@ -164,7 +164,7 @@ def test_unit_tests_and_many_failures_have_no_second_chance(tmp_path: Path, fold
     status, said = whole_run(tmp_path)
     assert status == 1
     assert "once more" not in said
-    assert f" {len(folders)} failed, 3 passed in " in said.splitlines()[-1]
+    assert f" {len(folders)} failed, 4 passed in " in said.splitlines()[-1]
 
 
 @pytest.mark.slow
