@@ -1,19 +1,16 @@
-"""Runs the tests in four parallel lanes for ``make test``.
+"""Runs the tests in three parallel lanes for ``make test``.
 
-The lanes are:
+Most tests wait for nodes, not for the processor. The lanes are:
 
-- unit tests and simulations;
-- tests of the page on a test server;
+- tests that need no nodes (unit, sim, and the page on a test server);
 - tests that share one lab of three nodes;
 - tests with their own lab, a Corosync ring, or guests without a node.
 
 A marker from tests/conftest.py splits ``tests/lab`` between the last two lanes, so no test is left out.
-These two often wait for their nodes, so they take longest. The first two have a lower priority, and use the
-processor time that is left.
 
 The first lane's report is shown live. Each other report is shown when the lanes before it have ended; until
-then, see build/LANE.log. Failed lab and page tests then run once more, alone and on a fresh lab
-(``second_chance.py``). The last line is a summary in pytest's format.
+then, see build/shared-lab.log and build/own-labs.log. Failed lab and page tests then run once more, alone and
+on a fresh lab (``second_chance.py``). The last line is a summary in pytest's format.
 
 The exit status is 0 only if all lanes passed, or if every failure was a lab or page test that passed the
 second time. SIGTERM is forwarded to the lanes, which take their labs down before they exit.
@@ -36,12 +33,10 @@ from xml.etree import ElementTree
 
 import second_chance
 
-PAGE, NODES = "tests/ui", "tests/lab"
-LANES = ("unit", "page", "shared-lab", "own-labs")
-MARKERS = {"shared-lab": "shared_lab", "own-labs": "not shared_lab"}
-"""The marker expressions that select the tests of the lanes with nodes (see tests/conftest.py)."""
-NICENESS = 5
-"""Of the other lanes. It is moderate, because their tests have deadlines too."""
+NODES = "tests/lab"
+"""The folder of the tests that need nodes; all others run in the first lane."""
+LANES = {"no-nodes": "", "shared-lab": "shared_lab", "own-labs": "not shared_lab"}
+"""Maps each lane's name to the marker expression that selects its tests (see tests/conftest.py)."""
 
 
 def main(folders: Sequence[str], build: Path) -> int:
@@ -68,8 +63,6 @@ def main(folders: Sequence[str], build: Path) -> int:
         reports = [None, *(files.enter_context((build / f"{run.name}.log").open("w+b")) for run in runs[1:])]
         for run, report in zip(runs, reports, strict=True):
             running.append(_start([*run.options, *_chosen(run.name, folders)], report))
-            if NODES in folders and run.name not in MARKERS:
-                os.setpriority(os.PRIO_PROCESS, running[-1].pid, os.nice(0) + NICENESS)
             if told:  # the signal arrived while this lane was starting
                 end(signal.SIGTERM, None)
         for run, lane, report in zip(runs, running, reports, strict=True):
@@ -94,9 +87,9 @@ def main(folders: Sequence[str], build: Path) -> int:
 
 def _chosen(lane: str, folders: Sequence[str]) -> list[str]:
     """Returns the pytest arguments that select a lane's tests, or none if it has none in ``folders``."""
-    if lane in MARKERS:
-        return [f"-m={MARKERS[lane]}", NODES] if NODES in folders else []
-    return [folder for folder in folders if folder != NODES and (folder == PAGE) == (lane == "page")]
+    if marker := LANES[lane]:
+        return [f"-m={marker}", NODES] if NODES in folders else []
+    return [folder for folder in folders if folder != NODES]
 
 
 def _counts(result: Path) -> Counter[str]:

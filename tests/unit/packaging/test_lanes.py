@@ -23,7 +23,7 @@ sys.exit(lanes.main(["tests/unit", "tests/lab"], Path(sys.argv[2])))
 
 
 def run(place: Path, *shells: str) -> subprocess.Popen[str]:
-    """Starts all lanes but the page's, each with a shell script instead of pytest."""
+    """Starts the three lanes, each with a shell script instead of pytest."""
     argv = [sys.executable, "-c", _RUN, str(HERE), str(place), *shells]
     return subprocess.Popen(argv, stdout=subprocess.PIPE, text=True)
 
@@ -33,27 +33,14 @@ def test_the_status_is_zero_only_if_all_are(tmp_path: Path, each: tuple[int, ...
     with run(tmp_path, *(f"exit {status}" for status in each)) as lanes:
         said, _ = lanes.communicate(timeout=60)
     assert lanes.returncode == whole
-    ends = "unit with {}, shared-lab with {}, own-labs with {}".format(*each)
+    ends = "no-nodes with {}, shared-lab with {}, own-labs with {}".format(*each)
     assert f"the lanes ended: {ends}" in said.splitlines()[-2]
-
-
-def test_the_lanes_with_nodes_have_priority(tmp_path: Path) -> None:
-    begun = tmp_path / "begun"
-    first = f"until test -e {begun}; do sleep 0.05; done; nice"
-    with run(tmp_path, first, f": > {begun}; nice", "nice") as lanes:
-        said, _ = lanes.communicate(timeout=60)
-    own = os.nice(0)
-    assert [int(line) for line in said.splitlines() if line.lstrip("-").isdigit()] == [
-        min(own + 5, 19),
-        own,
-        own,
-    ]
 
 
 def test_the_last_line_sums_all_up_as_pytest_does(tmp_path: Path) -> None:
     suite = """echo '<testsuite tests="{}" failures="{}" errors="0" skipped="1"/>' > {}"""
     shells = (
-        suite.format(5, 0, tmp_path / "unit.xml"),
+        suite.format(5, 0, tmp_path / "no-nodes.xml"),
         suite.format(4, 1, tmp_path / "shared-lab.xml"),
         suite.format(3, 0, tmp_path / "own-labs.xml"),
     )
@@ -99,7 +86,7 @@ def test_meets_a_busy_machine_at_first():
         raise AssertionError("the node answered late")
 """
 _SHARED = "@__import__('pytest').mark.shared_lab"
-_FINE = {"tests/unit": "", "tests/ui": "", "tests/lab": f"def test_own():\n    pass\n\n{_SHARED}\n"}
+_FINE = {"tests/unit": "", "tests/lab": f"def test_own():\n    pass\n\n{_SHARED}\n"}
 
 
 def flaky(place: Path, folder: str, failures: int = 1, marker: str = "", name: str = "x") -> None:
@@ -136,7 +123,7 @@ def test_a_lab_test_that_passes_alone_leaves_the_run_green_and_is_named(tmp_path
     *_, unstable, _, last = said.splitlines()
     assert unstable.startswith("UNSTABLE tests/lab/test_x.py::test_meets_a_busy_machine_at_first - ")
     assert unstable.endswith("AssertionError: the node answered late")
-    assert " 5 passed, 1 rerun in " in last
+    assert " 4 passed, 1 rerun in " in last
 
 
 @pytest.mark.slow
@@ -153,7 +140,7 @@ def test_a_lab_test_that_fails_again_leaves_the_run_red(tmp_path: Path) -> None:
     status, said = whole_run(tmp_path)
     assert status == 1
     assert "UNSTABLE" not in said
-    assert " 1 failed, 4 passed in " in said.splitlines()[-1]
+    assert " 1 failed, 3 passed in " in said.splitlines()[-1]
 
 
 @pytest.mark.slow
@@ -164,7 +151,7 @@ def test_unit_tests_and_many_failures_have_no_second_chance(tmp_path: Path, fold
     status, said = whole_run(tmp_path)
     assert status == 1
     assert "once more" not in said
-    assert f" {len(folders)} failed, 4 passed in " in said.splitlines()[-1]
+    assert f" {len(folders)} failed, 3 passed in " in said.splitlines()[-1]
 
 
 @pytest.mark.slow
