@@ -135,8 +135,11 @@ static void count_loop(void)
     }
 }
 
-/* Write every number in order; numbers that came while a flush took long follow at once. */
-static void disk_loop(struct disk *d)
+/*
+ * Write every number after `last` in order; numbers that came while a flush took long follow at once.
+ * A snapshot may fall between two disks' writes of one number, so a disk that lacks only `last` gets it too.
+ */
+static void disk_loop(struct disk *d, uint64_t last)
 {
     char *sector = NULL, path[64];
     struct timespec pause = {0, TICK_NS / 10};
@@ -148,7 +151,7 @@ static void disk_loop(struct disk *d)
         d->error = errno ? errno : EINVAL;
         return;
     }
-    for (uint64_t number = shared->count + 1;;) {
+    for (uint64_t number = d->found + 1 == last ? last : last + 1;;) {
         while (shared->count < number)
             nanosleep(&pause, NULL);
         memset(sector, 0, SECTOR);
@@ -283,10 +286,11 @@ int main(int argc, char **argv)
     snprintf(line, sizeof line, "pulse boot %llu from %llu after %llu ms\n", (unsigned long long)shared->boot,
              (unsigned long long)shared->count, (unsigned long long)now_ms());
     say(line);
+    uint64_t last = shared->count;
     for (int i = 0; i < shared->disks; i++)
         if (fork() == 0) {
             prctl(PR_SET_PDEATHSIG, SIGKILL);
-            disk_loop(&shared->disk[i]);
+            disk_loop(&shared->disk[i], last);
             pause();
         }
     begin(http_loop);
