@@ -14,8 +14,8 @@ the data disk and with an empty disk of ``--large`` GiB.
 32 KiB at a time without a break, at the end of the disk, which the backup reads last. ``mixed`` reads and
 writes 16 KiB at random offsets, at most 146 times a second. ``without_pauses`` is a backup with ``--ionice
 6``. A disk's speed drifts, so ``loss_percent`` compares each backup with the periods before and after it.
-``drift_percent`` is the difference between two such periods, and shows how exact the loss is. If it is
-large, as on most virtual machines, use ``--slow-disk``.
+``drift_percent`` is the difference between two such periods, and shows how exact the loss is. On most
+virtual machines, ``--slow-disk`` gives steadier figures.
 
 ``first_write_ms``: the latency of a 4 KiB write that is the first in its 64 KiB block, without a guest or a
 reader. It is measured on the plain disk and through QEMU's copy-before-write filter.
