@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import ipaddress
-from types import SimpleNamespace
-from typing import Any
 
 import pytest
 from guests_world import MemoryStore
@@ -49,11 +47,11 @@ def test_this_node_s_addresses_are_the_kernel_s() -> None:
     assert all(ipaddress.ip_address(each) for each in found)
 
 
-async def context(option: str) -> Any:
+async def store_with(option: str) -> MemoryStore:
     store = MemoryStore("n1")
     if option:
         await store.write("datacenter.cfg", f"migration: {option}\n")
-    return SimpleNamespace(store=store)
+    return store
 
 
 @pytest.mark.parametrize(
@@ -70,13 +68,13 @@ async def context(option: str) -> Any:
 async def test_the_callers_network_overrides_the_cluster_option(
     option: str, asked: dict[str, str], expected: tuple[bool, str]
 ) -> None:
-    found = transport(await context(option), **asked)
+    found = transport(await store_with(option), **asked)
     assert (found["secure"], found["network"]) == expected
 
 
 async def test_an_invalid_network_is_refused() -> None:
     with pytest.raises(ParameterError) as refused:
-        transport(await context(""), network="eth1")
+        transport(await store_with(""), network="eth1")
     assert refused.value.errors == {
         "migration_network": "'eth1' is not a network; write for example 198.51.100.0/24"
     }
@@ -87,4 +85,4 @@ async def test_an_unreadable_option_is_reported_and_never_falls_back_to_insecure
     with pytest.raises(
         KvorumError, match=r"can't read the option 'migration' of the cluster: .*; correct it in datacenter"
     ):
-        transport(await context(option))
+        transport(await store_with(option))

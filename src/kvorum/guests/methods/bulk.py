@@ -178,7 +178,7 @@ async def migrate_all(ctx: Context, p: MigrateAll) -> Work:
             online=manager.running(vmid) is not None,
             with_local_disks=p.with_local_disks,
             rate_kib_s=migration_rate(ctx, vmid, None),
-            **transport(ctx),
+            **transport(ctx.store),
             who=who,
         )
         await migration_of(ctx, options, _OfGuest(vmid, log)).run()

@@ -237,7 +237,7 @@ def _options(ctx: Context, p: Part) -> MigrationOptions:
         online=p.online,
         with_local_disks=p.with_local_disks,
         rate_kib_s=migration_rate(ctx, p.vmid, None),
-        **transport(ctx),
+        **transport(ctx.store),
         who=p.user,
     )
 

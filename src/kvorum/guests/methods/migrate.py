@@ -14,7 +14,7 @@ from kvorum.guests.errors import GuestError
 from kvorum.guests.high_availability import Wanted, high_availability
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.parameters import GuestPath, storage_map
-from kvorum.guests.methods.rate import rate_kib_s
+from kvorum.guests.methods.rate import copied_storages, rate_kib_s
 from kvorum.guests.methods.transport import transport
 from kvorum.guests.migration.copies import Copies
 from kvorum.guests.migration.options import MigrationOptions
@@ -137,7 +137,7 @@ async def migrate(ctx: Context, p: MigrateParameters) -> Work:
         with_local_disks=p.with_local_disks,
         storages=storage_map(p.targetstorage),
         rate_kib_s=migration_rate(ctx, p.vmid, p.bwlimit),
-        **transport(ctx, p.migration_type, p.migration_network),
+        **transport(ctx.store, p.migration_type, p.migration_network),
         who=ctx.identity.name,
     )
     if p.target == ctx.store.node:
@@ -172,14 +172,9 @@ def migration_of(ctx: Context, options: MigrationOptions, log: TaskLog) -> Migra
 
 
 def migration_rate(ctx: Context, vmid: int, asked: int | None) -> int:
-    """Returns the speed limit for a guest's memory and volumes, in KiB/s; 0 for none.
-
-    Only storages that are not shared count, because only their volumes are copied. Raises ``KvorumError``.
-    """
+    """Returns the speed limit of a guest's migration, in KiB/s; 0 for none. Raises ``KvorumError``."""
     config, storages = ctx.service(GuestManager).registry.config(vmid), ctx.service(Storages).config()
-    used = {each.volume.storage for each in named(config) if not each.snapshot}
-    copied = [name for name in used if not storages.get(name).shared]
-    return rate_kib_s(ctx, "migration", asked, copied)
+    return rate_kib_s(ctx, "migration", asked, copied_storages(config, storages))
 
 
 def _available(storages: Storages, name: str, node: str) -> bool:

@@ -6,10 +6,11 @@ from collections.abc import Iterable, Mapping
 
 from kvorum.core.errors import ParameterError
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config import Disk
+from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_disk_key
+from kvorum.guests.volumes.references import named
 from kvorum.interface import Context
-from kvorum.storage import Storages, UsedStorage
+from kvorum.storage import StorageConfig, Storages, UsedStorage
 from kvorum.storage import rate_kib_s as rate_of
 from kvorum.store.options import cluster_option
 
@@ -28,6 +29,12 @@ def rate_kib_s(ctx: Context, operation: str, asked: int | None, storages: Iterab
         for name in sorted(set(storages))
     ] or [UsedStorage("", ctx.allowed("/", "Sys.Modify"))]
     return rate_of(operation, asked, cluster_option(ctx.store, "bwlimit"), touched)
+
+
+def copied_storages(config: GuestConfig, storages: StorageConfig) -> list[str]:
+    """Returns the storages whose volumes a migration copies: those of the guest that are not shared."""
+    used = {each.volume.storage for each in named(config) if not each.snapshot}
+    return [name for name in sorted(used) if not storages.get(name).shared]
 
 
 def _volume(key: str, source: str) -> VolumeId:

@@ -8,7 +8,6 @@ from typing import TypedDict
 from kvorum.core import property_string
 from kvorum.core.errors import ParameterError
 from kvorum.guests.errors import GuestError
-from kvorum.interface import Context
 from kvorum.store import Store
 from kvorum.store.options import cluster_option
 
@@ -20,7 +19,7 @@ class Transport(TypedDict):
     network: str
 
 
-def transport(ctx: Context, type: str | None = None, network: str | None = None) -> Transport:
+def transport(store: Store, type: str | None = None, network: str | None = None) -> Transport:
     """Returns the requested transport. Missing values default to the cluster's options.
 
     Raises ``ParameterError`` for an invalid network, and ``GuestError`` for an invalid option of the cluster.
@@ -31,7 +30,7 @@ def transport(ctx: Context, type: str | None = None, network: str | None = None)
         except ValueError:
             sentence = f"'{network}' is not a network; write for example 198.51.100.0/24"
             raise ParameterError({"migration_network": sentence}) from None
-    options = cluster_transport(ctx.store)
+    options = cluster_transport(store)
     return Transport(
         secure=(type or options.get("type", "secure")) == "secure",
         network=network or options.get("network", ""),

@@ -9,9 +9,9 @@ from kvorum.core.errors import KvorumError
 from kvorum.guests.hibernate.state import SUSPENDED
 from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.methods.transport import cluster_transport
+from kvorum.guests.methods.rate import copied_storages
+from kvorum.guests.methods.transport import transport
 from kvorum.guests.migration.options import MigrationOptions
-from kvorum.guests.volumes.references import named
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import Peers, Services, TaskLog
 from kvorum.replication.failover_disks import Failovers
@@ -83,15 +83,13 @@ class NodeGuests:
         from kvorum.guests.migration.source import Migration, Services  # only needed for a migration
 
         online = self._manager.running(vmid) is not None
-        transport = cluster_transport(self._manager.store)
         options = MigrationOptions(
             vmid=vmid,
             target=target,
             online=online,
             with_local_disks=True,
             rate_kib_s=self._rate_kib_s(vmid),
-            secure=transport.get("type", "secure") == "secure",
-            network=transport.get("network", ""),
+            **transport(self._manager.store),
             who="root@pam",
         )
         parts = Services(
@@ -109,7 +107,7 @@ class NodeGuests:
     def _rate_kib_s(self, vmid: int) -> int:
         """Return the speed limit of a migration: that of the storages that are copied, or the cluster's."""
         config, storages = self._manager.registry.config(vmid), self._services.get(Storages).config()
-        used = [storages.get(each.volume.storage) for each in named(config) if not each.snapshot]
-        limits = [each.options.get("bwlimit", "") for each in used if not each.shared] or [""]
+        copied = copied_storages(config, storages)
+        limits = [storages.get(name).options.get("bwlimit", "") for name in copied] or [""]
         cluster = cluster_option(self._manager.store, "bwlimit")
         return rate_kib_s("migration", None, cluster, [UsedStorage(each, exceeds=False) for each in limits])
