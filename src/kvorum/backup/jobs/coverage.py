@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 
 from kvorum.backup.restore_test.isolation import is_test_vm
 from kvorum.core.sections import Section
+from kvorum.tasks.schedule import OFF, enabled
 
 
 def covered(
@@ -19,9 +20,9 @@ def covered(
     found: set[int] = set()
     for job in jobs:
         options = job.options
-        if not always and options.get("enabled", "1") in ("0", "no", "off", "false"):
+        if not always and not enabled(job):
             continue
-        if "exclude" in options or options.get("all", "0") not in ("0", "no", "off", "false"):
+        if _selects_all(options):
             node = options.get("node")
             wanted = {
                 vmid for vmid, owner in owners.items() if node in (None, owner) and not is_test_vm(vmid)
@@ -45,6 +46,15 @@ def reached(jobs: Iterable[Section], owners: Mapping[int, str], users: str) -> s
         for vmid in covered([job], owners, users)
         if job.options.get("node") in (None, owners.get(vmid))
     }
+
+
+def selections(options: Mapping[str, str]) -> int:
+    """Returns in how many ways a job's options select guests. ``all 0`` selects none."""
+    return sum(("vmid" in options, "pool" in options, _selects_all(options)))
+
+
+def _selects_all(options: Mapping[str, str]) -> bool:
+    return "exclude" in options or options.get("all", "0") not in OFF
 
 
 def _ids(text: str) -> set[int]:

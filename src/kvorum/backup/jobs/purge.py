@@ -6,10 +6,10 @@ import re
 from collections.abc import Sequence
 
 from kvorum.backup.jobs import JOB_TYPE
+from kvorum.backup.jobs.coverage import selections
 from kvorum.core.sections import Section, SectionFile
 from kvorum.guests.backup_jobs import GuestBackupJobs
 from kvorum.store import Expect, Operation, Store, Write, revise
-from kvorum.tasks.schedule import OFF
 from kvorum.tasks.scheduler import FILE
 
 
@@ -46,5 +46,4 @@ def _without(job: Section, vmid: int) -> Section | None:
         else:
             # ``exclude`` implies ``all``, so the job must go on selecting all guests without it.
             left = left.changed({"all": "1"} if key == "exclude" else {}, {key})
-    selects = left.options.keys() & {"vmid", "exclude", "pool"} or left.options.get("all", "0") not in OFF
-    return left if selects or left is job else None
+    return left if selections(left.options) or left is job else None

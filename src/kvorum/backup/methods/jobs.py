@@ -113,7 +113,7 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
         settings.pop(name, None)
     _check(ctx, settings)
     job, gone = _job(ctx, p.id), set(p.delete)
-    if _selections(settings):
+    if coverage.selections(settings):
         # A new selection of guests replaces the former one.
         gone |= {name for name in _SELECTIONS if name not in settings}
     if both := gone & settings.keys():
@@ -204,15 +204,9 @@ def _check(ctx: Context, settings: Mapping[str, str]) -> None:
         raise ParameterError({"pool": f"pool '{pool}' does not exist"})
 
 
-def _selections(settings: Mapping[str, str]) -> int:
-    """Returns in how many ways the settings select guests. ``all 0`` selects none."""
-    everything = settings.get("all", "0") not in OFF or "exclude" in settings
-    return sum(("vmid" in settings, "pool" in settings, everything))
-
-
 def _check_selection(settings: Mapping[str, str]) -> None:
     """Raise ``ParameterError`` unless there is exactly one selection of guests."""
-    if _selections(settings) != 1:
+    if coverage.selections(settings) != 1:
         raise ParameterError(
             {
                 "vmid": (
