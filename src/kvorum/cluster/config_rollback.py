@@ -31,7 +31,7 @@ class Trial:
     version: int
     before: str
     taken_back: bool = False
-    """Whether the rollback is done: ``version`` has the text ``before``, and has yet to reach the store."""
+    """True after the rollback. ``version`` then has the text ``before``, but the store lacks that version."""
     patience_s: float = COME_BACK_S
     """Seconds in which the cluster has to become quorate."""
 

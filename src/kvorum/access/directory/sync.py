@@ -29,7 +29,7 @@ class SyncOptions:
     groups: bool = True
     enable_new: bool = True
     vanished: frozenset[str] = frozenset()
-    """What to remove if it has vanished from the directory: any of ``acl``, ``entry`` and ``properties``."""
+    """The values of ``remove-vanished``: any of ``acl``, ``entry`` and ``properties``."""
 
     @classmethod
     def of(cls, given: Mapping[str, str], defaults: str) -> SyncOptions:

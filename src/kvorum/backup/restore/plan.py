@@ -48,7 +48,7 @@ class Plan:
     """All settings except for the drives that get volumes."""
     places: tuple[Place, ...]
     cloudinit: Mapping[str, Disk]
-    """The cloud-init drives, which are generated anew instead of restored."""
+    """The cloud-init drives. A restore generates them instead of reading them from the archive."""
     firewall: str = ""
     remarks: tuple[str, ...] = field(default=())
     """What the user should know before anything is written."""

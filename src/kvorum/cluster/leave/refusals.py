@@ -21,7 +21,7 @@ class Leaver:
     guests: tuple[str, ...]
     """The vmids whose configurations are in the node's folder."""
     joined: bool = True
-    """Whether the node finished its join. The sign is its certificate, which a join creates last."""
+    """True if the node has a certificate. A join creates the certificate last, so the join has finished."""
 
 
 def removal_refusals(

@@ -131,7 +131,7 @@ class Machine:
     aw_bits: int | None = None
     """The address width of the IOMMU."""
     sleep: Mapping[str, bool] = field(default_factory=dict)
-    """Whether the guest may suspend to RAM (``s3``) and to disk (``s4``). Has only the keys that are set."""
+    """Allows or forbids suspend to RAM (``s3``) and to disk (``s4``). Unset options have no key."""
 
     _FORM: ClassVar[re.Pattern[str]] = re.compile(
         r"pc|q35|pc-(?:i440fx|q35)-\d+(?:\.\d+)+(?:\+pve\d+)?(?:\.pxe)?"
