@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import TypeVar
 
+from kvorum.access.files.names import fits_in_list
 from kvorum.access.files.user_cfg import Grant, Group, Pool, Role, Token, User, UserConfig
 from kvorum.access.rights.privileges import PRIVILEGES
 from kvorum.access.rights.roles import BUILT_IN, all_roles
@@ -54,6 +55,8 @@ def set_groups(config: UserConfig, name: str, groups: Iterable[str], *, append: 
     wanted = frozenset(groups)
     for group in sorted(wanted - config.groups.keys()):
         raise ParameterError({"groups": f"no such group '{group}'"})
+    if wanted and not fits_in_list(name):
+        raise ParameterError({"groups": f"user '{name}' can't be in a group; use a name without ',' and ';'"})
     changed = {
         n: replace(g, users=g.users | {name} if n in wanted else g.users if append else g.users - {name})
         for n, g in config.groups.items()

@@ -554,3 +554,14 @@ async def test_every_change_is_in_the_audit_log_and_no_secret(world: World, tmp_
 def test_any_text_is_parsed_as_a_generator_or_refused(text: str, prefix: str) -> None:
     found = read_uri(prefix + text)
     assert found is None or found.interval >= 10
+
+
+@pytest.mark.parametrize("user", ["x,joe@pve", "x;joe@pve"])
+async def test_a_name_with_a_separator_puts_nobody_else_into_a_group(world: World, user: str) -> None:
+    await world.call("POST", "/access/groups", groupid="ops")
+    with pytest.raises(ParameterError):
+        await world.call("POST", "/access/users", userid=user, groups="ops")
+    await world.call("POST", "/access/users", userid=user)
+    with pytest.raises(ParameterError):
+        await world.call("PUT", f"/access/users/{user}", groups="ops")
+    assert not world.authority.config.groups_of("joe@pve")

@@ -72,7 +72,8 @@ def synchronize(
     if options.users:
         _users(draft, realm, known, options, say)
     if options.groups:
-        _groups(draft, realm, {user.dn: name for name, user in known.items()}, groups, options, say)
+        members = {user.dn: name for name, user in known.items() if names.fits_in_list(name)}
+        _groups(draft, realm, members, groups, options, say)
 
 
 def _users(

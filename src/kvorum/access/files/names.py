@@ -121,3 +121,8 @@ PoolName = Annotated[str, AfterValidator(pool), Form(f"{NAME}(?:/{NAME}){{0,2}}"
 def each(text: str | None) -> tuple[str, ...]:
     """Returns the values of a ``-list`` parameter without duplicates."""
     return tuple(dict.fromkeys(split_list(text or "")))
+
+
+def fits_in_list(name: str) -> bool:
+    """Returns whether a name can be in a list, such as a group's members, without being read as several."""
+    return each(name) == (name,)

@@ -47,7 +47,7 @@ def welcome(draft: Draft, realm: str, entry: RealmEntry, user: str, claims: Mapp
             texts["email"] = ""
         draft.users = replace(draft.users, users={**draft.users.users, user: replace(User(), **texts)})
     told = claims.get(options.get("groups-claim", ""))
-    if isinstance(told, list):
+    if isinstance(told, list) and names.fits_in_list(user):
         _join(draft, entry, user, {f"{name}-{realm}" for name in told if isinstance(name, str)})
 
 

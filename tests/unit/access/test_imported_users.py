@@ -1,0 +1,33 @@
+"""Tests how the users and groups of directories and providers get into user.cfg, without a server."""
+
+from kvorum.access.changes import Draft
+from kvorum.access.directory.client import FoundGroup, FoundUser
+from kvorum.access.directory.sync import SyncOptions, synchronize
+from kvorum.access.files.domains_cfg import RealmConfig, RealmEntry
+from kvorum.access.files.secrets_cfg import Shadow, TokenSecrets
+from kvorum.access.files.tfa_cfg import TfaConfig
+from kvorum.access.files.user_cfg import UserConfig
+from kvorum.access.openid.users import welcome
+
+
+def draft_of(users: str, realms: str = "ldap: corp\n") -> Draft:
+    return Draft(UserConfig.parse(users), RealmConfig.parse(realms), Shadow(), TokenSecrets(), TfaConfig())
+
+
+def sync(draft: Draft, *admins: str) -> UserConfig:
+    """Syncs a directory with these users, all in the group admins. Returns user.cfg as it is read back."""
+    users = [FoundUser(name, f"uid={name}") for name in admins]
+    groups = [FoundGroup("admins", frozenset(user.dn for user in users))]
+    synchronize(draft, "corp", (users, groups), SyncOptions(vanished=frozenset({"entry"})), lambda line: None)
+    return UserConfig.parse(draft.users.render())
+
+
+def test_a_synced_name_with_a_separator_puts_nobody_else_into_a_group() -> None:
+    assert sync(draft_of(""), "anna", "joe@pve,x").groups["admins-corp"].users == {"anna@corp"}
+
+
+def test_a_providers_name_with_a_separator_puts_nobody_else_into_a_group() -> None:
+    draft = draft_of("group:admins-sso:::\n")
+    entry = RealmEntry("openid", {"autocreate": "1", "groups-claim": "groups"})
+    welcome(draft, "sso", entry, "doe,anna@sso", {"groups": ["admins"]})
+    assert not UserConfig.parse(draft.users.render()).groups["admins-sso"].users
