@@ -31,3 +31,10 @@ def test_a_providers_name_with_a_separator_puts_nobody_else_into_a_group() -> No
     entry = RealmEntry("openid", {"autocreate": "1", "groups-claim": "groups"})
     welcome(draft, "sso", entry, "doe,anna@sso", {"groups": ["admins"]})
     assert not UserConfig.parse(draft.users.render()).groups["admins-sso"].users
+
+
+def test_a_sync_leaves_the_groups_of_a_realm_whose_name_ends_alike() -> None:
+    users = "group:old-corp:::\ngroup:ops-eu-corp:::\nacl:1:/:@ops-eu-corp:PVEAuditor:\n"
+    config = sync(draft_of(users, "ldap: corp\n\nldap: eu-corp\n"), "anna")
+    assert config.groups.keys() == {"admins-corp", "ops-eu-corp"}
+    assert [grant.who for grant in config.grants] == ["@ops-eu-corp"]

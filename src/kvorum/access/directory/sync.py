@@ -117,7 +117,11 @@ def _groups(
             wanted[names.group(f"{group.name}-{realm}")] = group
         except ValueError as error:
             say(f"skipped: {error}")
-    present = {name for name in draft.users.groups if name.endswith(f"-{realm}")}
+    # The groups of a realm 'eu-corp' also end with '-corp'.
+    foreign = tuple(f"-{other}" for other in draft.realms.realms if other.endswith(f"-{realm}"))
+    present = {
+        name for name in draft.users.groups if name.endswith(f"-{realm}") and not name.endswith(foreign)
+    }
     _require_some("groups", wanted, present, options)
     changed = dict(draft.users.groups)
     for name, group in sorted(wanted.items()):
