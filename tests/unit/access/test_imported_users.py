@@ -38,3 +38,12 @@ def test_a_sync_leaves_the_groups_of_a_realm_whose_name_ends_alike() -> None:
     config = sync(draft_of(users, "ldap: corp\n\nldap: eu-corp\n"), "anna")
     assert config.groups.keys() == {"admins-corp", "ops-eu-corp"}
     assert [grant.who for grant in config.grants] == ["@ops-eu-corp"]
+
+
+def test_a_sync_recognises_a_user_in_other_case_if_the_realm_ignores_case() -> None:
+    users = "user:anna@corp:1:0:::::\nacl:1:/:anna@corp:PVEAuditor:\n"
+    config = sync(draft_of(users, "ldap: corp\n\tcase-sensitive 0\n"), "Anna")
+    assert config.users.keys() == {"root@pam", "anna@corp"}
+    assert config.groups["admins-corp"].users == {"anna@corp"}
+    assert config.grants
+    assert sync(draft_of(users), "Anna").users.keys() == {"root@pam", "Anna@corp"}

@@ -63,17 +63,27 @@ def synchronize(
     lose their entries or permissions. That points to a wrong base or filter.
     """
     users, groups = found
+    spellings = _spellings(draft, realm)
     known = {}
     for user in users:
         try:
-            known[names.user_id(f"{user.name}@{realm}")] = user
+            name = names.user_id(f"{user.name}@{realm}")
         except ValueError as error:
             say(f"skipped: {error}")
+            continue
+        known[name if name in draft.users.users else spellings.get(name.casefold(), name)] = user
     if options.users:
         _users(draft, realm, known, options, say)
     if options.groups:
         members = {user.dn: name for name, user in known.items() if names.fits_in_list(name)}
         _groups(draft, realm, members, groups, options, say)
+
+
+def _spellings(draft: Draft, realm: str) -> dict[str, str]:
+    """Returns the realm's existing users by their casefolded names. Empty if the realm is case-sensitive."""
+    if draft.realms.get(realm).flag("case-sensitive", True):
+        return {}
+    return {name.casefold(): name for name in draft.users.users if name.endswith(f"@{realm}")}
 
 
 def _users(
