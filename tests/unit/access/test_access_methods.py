@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import time
 from pathlib import Path
 
 import pyotp
@@ -565,3 +566,13 @@ async def test_a_name_with_a_separator_puts_nobody_else_into_a_group(world: Worl
     with pytest.raises(ParameterError):
         await world.call("PUT", f"/access/users/{user}", groups="ops")
     assert not world.authority.config.groups_of("joe@pve")
+
+
+async def test_a_removed_users_ticket_is_not_valid_for_a_new_user_of_that_name(world: World) -> None:
+    world.clock.now = time.time() - 60  # the methods end sessions by the real clock
+    ticket, _ = world.authentication.issue("joe@pve")
+    await world.call("DELETE", "/access/users/joe@pve")
+    await world.call("POST", "/access/users", userid="joe@pve", password="correct horse")
+    assert world.authentication.ticket_user(ticket) is None
+    answer = await world.login("joe@pve", "correct horse")
+    assert world.authentication.ticket_user(str(answer["ticket"])) == "joe@pve"

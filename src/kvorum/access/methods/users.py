@@ -14,6 +14,7 @@ from kvorum.access.files import names
 from kvorum.access.files.names import UserId
 from kvorum.access.files.user_cfg import Token, User
 from kvorum.access.realms import hash_password
+from kvorum.access.sessions import end_sessions
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.interface import (
     ROOT,
@@ -246,3 +247,4 @@ async def delete_user(ctx: Context, p: UserPath) -> None:
     """Delete user, with its password, tokens, second factors and rights."""
 
     await change(ctx.store, lambda draft: forget_user(draft, p.userid), who=ctx.identity.name)
+    await end_sessions(ctx.store, p.userid, who=ctx.identity.name)  # the name may be used again
