@@ -48,6 +48,8 @@ from kvorum.store.node_versions import node_versions
 from kvorum.tasks.follow import Follower
 
 PREFIX = "/api2/"
+METRICS = "/metrics"
+"""The path that Prometheus reads."""
 BODY_TIMEOUT_S = 30.0
 OPEN_BODY_BYTES = 16 << 10
 """The maximum body size in bytes for a client that is not logged in, such as a user who logs in or a node
@@ -93,8 +95,10 @@ class Api:
         self._description = Description()
 
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
-        """Answer a request whose path begins with ``/api2/``. Raises only when it is cancelled."""
+        """Answer a request for a path below ``/api2/``, or for ``/metrics``. Raises only when cancelled."""
         path = request.raw_path.partition("?")[0]
+        if path == METRICS:
+            return await self.handle_as(request, "/kvorum/metrics", replies.TEXT)
         flavour, slash, rest = path[len(PREFIX) :].partition("/")
         if flavour in replies.FORMATS:
             return await self.handle_as(request, (slash + rest).rstrip("/") or "/", flavour)

@@ -19,20 +19,17 @@ from kvorum.core.paths import Paths
 from kvorum.interface import Caller, Router, Services
 from kvorum.node.resource_rows import ResourceRows
 from kvorum.server import packages
-from kvorum.server.api import PREFIX, Api
+from kvorum.server.api import METRICS, PREFIX, Api
 from kvorum.server.certificates import Certificates
 from kvorum.server.daemon import main
 from kvorum.server.events import Events
 from kvorum.server.forward import PORT, DaemonForwarder, NodeForwarder, close_all
 from kvorum.server.listen import on_port
 from kvorum.server.page import BuiltPage
-from kvorum.server.replies import TEXT
 from kvorum.store import Store
 
 log = logging.getLogger(__name__)
 
-METRICS = "/metrics"
-"""The path that Prometheus reads."""
 CERTIFICATE_TIMEOUT_S = 60.0
 """Seconds for which the first start waits until pvedaemon has created this node's certificate."""
 
@@ -62,10 +59,8 @@ async def running(
     built = page or BuiltPage()
 
     async def handle(request: web.BaseRequest) -> web.StreamResponse:
-        if request.raw_path.startswith(PREFIX):
+        if request.raw_path.startswith(PREFIX) or request.raw_path.partition("?")[0] == METRICS:
             return await api.handle(request)
-        if request.raw_path.partition("?")[0] == METRICS:
-            return await api.handle_as(request, "/kvorum/metrics", TEXT)
         return await built.handle(request)
 
     try:

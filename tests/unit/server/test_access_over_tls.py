@@ -143,3 +143,14 @@ async def test_a_new_password_ends_all_logins_of_its_user(cluster: "Cluster") ->
     await next_second()
     await call(cluster, "POST", "/kvorum/access/users/joe@pve/logout", root)
     assert await status(joe) == 401
+
+
+async def test_metrics_are_read_with_a_token(cluster: "Cluster") -> None:
+    made = await call(cluster, "POST", "/access/users/root@pam/token/t1", await cluster.login())
+    assert isinstance(made, dict)
+    url = f"{cluster.n1.url}/metrics"
+    token = {"Authorization": f"PVEAPIToken=root@pam!t1={made['value']}"}
+    async with cluster.client.get(url, headers=token) as answer:
+        assert (answer.status, answer.content_type, await answer.text()) == (200, "text/plain", "welcome")
+    async with cluster.client.get(url, headers={"Authorization": "PVEAPIToken=root@pam!t1=wrong"}) as answer:
+        assert answer.status == 401
