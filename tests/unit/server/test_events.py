@@ -276,3 +276,17 @@ async def test_the_streams_of_one_user_are_limited(
                 async with cluster.client.get(url, headers=headers) as answer:
                     if answer.status == 200:
                         break
+
+
+async def test_a_token_without_rights_follows_only_its_own_tasks(cluster: "Cluster") -> None:
+    async def run(log: TaskLog) -> None:
+        log.line("one")
+
+    url = f"{cluster.n1.url}/api2/json/access/users/root@pam/token/t1"
+    async with cluster.client.post(url, headers=await cluster.login()) as answer:
+        token = {"Authorization": f"PVEAPIToken=root@pam!t1={(await answer.json())['data']['value']}"}
+    for user, status in (("root@pam", 403), ("root@pam!t1", 200)):
+        upid = cluster.n1.services.get(TaskRunner).start(Work("qmstart", "100", run), user)
+        for path in (f"json/nodes/n1/tasks/{upid}/log", f"events?task={upid}"):
+            async with cluster.client.get(f"{cluster.n1.url}/api2/{path}", headers=token) as answer:
+                assert answer.status == status, path

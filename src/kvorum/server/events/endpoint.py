@@ -137,8 +137,8 @@ class Events:
         return asked.result() if asked in await until_first(asked, ending) else None
 
     def require(self, identity: Identity, right: Right) -> None:
-        """Raise ``PermissionDenied`` if the caller lacks a right."""
-        if not self._may(identity, right):
+        """Raise ``PermissionDenied`` if the caller lacks a right. A token does not own its user's tasks."""
+        if right.user != identity.name and not self._authority.allowed(identity, right.path, right.privilege):
             raise PermissionDenied(f"Permission check failed ({right.path}, {right.privilege})")
 
     def _may(self, identity: Identity, right: Right) -> bool:
