@@ -154,7 +154,8 @@ class Api:
             fields, file = await UploadedFile.begin(request, BODY_TIMEOUT_S)
             sent_along = [*read_form(query), *fields]
             return replies.result(await self._caller.call(match, identity, sent_along, file), flavour)
-        given = await self._parameters(request, query)
+        stranger = self._daemon is not None and (identity is None or _open(match))
+        given = await self._parameters(request, query, short=stranger)
         if sent.node_ticket:
             self._authentication.check_parameters(
                 sent,
@@ -300,14 +301,14 @@ class Api:
         ticket, csrf = self._authentication.issue(identity.user)
         return {hdrs.AUTHORIZATION: f"PVEAuthCookie={ticket}", credentials.CSRF_HEADER: csrf}
 
-    async def _parameters(self, request: web.BaseRequest, query: str) -> Pairs:
-        """Returns all parameters from the query and the body."""
+    async def _parameters(self, request: web.BaseRequest, query: str, *, short: bool) -> Pairs:
+        """Returns all parameters from the query and the body. ``short`` limits it to ``OPEN_BODY_BYTES``."""
         pairs = read_form(query) if query else ()
         if not request.body_exists:
             return pairs
         try:
             async with asyncio.timeout(BODY_TIMEOUT_S):
-                body = await request.read()
+                body = await (_short_body(request) if short else request.read())
         except TimeoutError:
             raise ParameterError({}, f"the body was not received within {BODY_TIMEOUT_S:g} s") from None
         return [*pairs, *_read_body(request.content_type, body)]

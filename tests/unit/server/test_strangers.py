@@ -75,3 +75,13 @@ async def _status(cluster: Cluster) -> int:
             return answer.status
     except aiohttp.ClientError:
         return 0
+
+
+@pytest.mark.parametrize(("path", "short"), [("/open", 200), ("/version", 401), ("/nodes", 401)])
+async def test_methods_that_pveproxy_answers_take_only_a_short_body_without_a_login(
+    cluster: Cluster, path: str, short: int
+) -> None:
+    url = f"{cluster.n1.url}/api2/json{path}"
+    for size, status in ((1, short), (OPEN_BODY_BYTES + 1, 413)):
+        async with cluster.client.get(url, headers=FORM, data=b"&" * size) as answer:
+            assert answer.status == status
