@@ -21,10 +21,9 @@ log = logging.getLogger(__name__)
 async def running(store: Store, paths: Paths) -> AsyncIterator[None]:
     """Make the cluster's high-availability decisions while the context is open, if this node is in charge."""
     crm = Crm(store, paths.run / SOCKET, say=lambda event: log.info("%s", sentence(event)))
-    work = asyncio.create_task(crm.run(), name="pve-ha-crm")
-    try:
+    async with asyncio.TaskGroup() as group:  # if the work fails, the daemon ends and systemd restarts it
+        work = group.create_task(crm.run(), name="pve-ha-crm")
         yield
-    finally:
         work.cancel()
 
 
