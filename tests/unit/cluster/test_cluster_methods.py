@@ -127,6 +127,18 @@ async def test_a_node_whose_join_failed_is_taken_off_the_list(ctx: Context) -> N
         await withdrawing.withdraw(ctx, OneNode(node="n1"))
 
 
+async def test_a_withdrawal_leaves_a_node_that_has_joined_and_its_guests(ctx: Context) -> None:
+    """A refused join under the name of a node that is off withdraws too."""
+    await admitting.add_node(ctx, AddNode(node="n2", new_node_ip="10.0.0.2"))
+    certificate = ctx.store.read("nodes/n1/pve-ssl.pem")
+    assert certificate is not None
+    await ctx.store.write("nodes/n2/pve-ssl.pem", certificate.data)
+    await ctx.store.write("nodes/n2/qemu-server/100.conf", "memory: 64\n")
+    await withdrawing.withdraw(ctx, OneNode(node="n2"))
+    assert ctx.store.names("nodes/n2/qemu-server") == ("100.conf",)
+    assert configuration(ctx).node("n2") is not None
+
+
 async def test_join_information_has_the_fields_that_the_dialog_copies(ctx: Context) -> None:
     told = await information.join_information(ctx, JoinInfoOf())
     assert isinstance(told, dict)

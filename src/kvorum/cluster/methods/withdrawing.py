@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from kvorum.cluster.expected_votes import expect_votes, wait_quorate
-from kvorum.cluster.leave.removal import guests_of, remove
+from kvorum.cluster.leave.removal import guests_of, own_fingerprint, remove
 from kvorum.cluster.methods.models import OneNode, configured
 from kvorum.core.errors import Conflict
 from kvorum.interface import Context, RootOnly, method
@@ -25,6 +25,8 @@ async def take_off(store: Store, node: str, who: str) -> None:
     _, old = configured(store)
     if old.node(node) is None:
         return
+    if own_fingerprint(store, node):
+        return  # an earlier join of this node has finished, so the failed one has added nothing
     if not store.membership.quorate:
         await asyncio.to_thread(expect_votes, old.without_node(node).total_votes)
         await wait_quorate(store)
