@@ -16,13 +16,15 @@ from dataclasses import dataclass, field
 from kvorum.core import plain_text
 from kvorum.core.errors import Conflict
 from kvorum.core.ids import VolumeId
+from kvorum.guests.config.drives import owner
 from kvorum.storage import StorageError, Storages
 from kvorum.store import Delete, Expect, Operation, Store, Write
 
 FIRST = 100
 LAST = 999_999_999
 _VOLUME = re.compile(
-    r"(?P<before>(?:^|[\s,=])(?P<id>[A-Za-z][\w.-]*:\d+/[A-Za-z0-9_.-]+))(?=[,\s]|$)", re.MULTILINE
+    r"(?P<before>(?:^|[\s,=])(?P<id>[A-Za-z][\w.-]*:(?:\d+/|vm-|base-)[A-Za-z0-9_./-]+))(?=[,\s]|$)",
+    re.MULTILINE,
 )
 
 
@@ -120,8 +122,9 @@ async def carry_out(what: Renumbering, store: Store, storages: Storages, who: st
     Raises ``KvorumError``. Completed changes stay, and ``Renumbering.back`` undoes them.
     """
     for old, new in what.volumes.items():
-        id, owner = VolumeId.parse(old), int(VolumeId.parse(new).name.partition("/")[0])
-        await storages.of(id).hand_over(id, owner)
+        id, new_owner = VolumeId.parse(old), owner(VolumeId.parse(new))
+        assert new_owner is not None
+        await storages.of(id).hand_over(id, new_owner)
     operations: list[Operation] = []
     expect: list[Expect] = []
     folder = f"nodes/{store.node}/qemu-server"

@@ -11,8 +11,10 @@ from kvorum.cluster.create_join import RENUMBER, Cluster, cluster_on, join, reco
 from kvorum.cluster.saga import SequenceFailed
 from kvorum.cluster.vmid_remap import Renumbering, carry_out, draft, free_ids
 from kvorum.core.errors import Conflict, KvorumError
+from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
 from kvorum.storage import Storages
+from kvorum.storage.zfspool import ZfsPoolStorage
 from kvorum.store.memory import MemoryStore
 
 GUEST = """#the disk of local:100/vm-100-disk-0.raw is large
@@ -109,6 +111,33 @@ async def test_a_disk_that_two_guests_name_has_its_new_name_in_both(node: Node) 
     await carry_out(what, node.store, node.storages)
     assert node.guests()["100.conf"] == GUEST.replace("local:101/vm-101", "local:102/vm-102")
     assert "local:102/vm-102-disk-0.raw" in node.guests()["102.conf"]
+
+
+async def test_a_linked_clone_gets_its_new_id_and_keeps_its_base(node: Node) -> None:
+    old, new = (f"local:900/base-900-disk-0.qcow2/{n}/vm-{n}-disk-0.qcow2" for n in (200, 201))
+    (node.images / "200").mkdir()
+    (node.images / "200/vm-200-disk-0.qcow2").write_text("a clone")
+    await node.store.write("nodes/n2/qemu-server/200.conf", f"scsi0: {old},size=1M\n")
+    await carry_out(Renumbering({"200": "201"}, {old: new}), node.store, node.storages)
+    assert node.files().get("201/vm-201-disk-0.qcow2") == "a clone"
+    assert node.guests()["201.conf"] == f"scsi0: {new},size=1M\n"
+
+
+@pytest.mark.parametrize("name", ["tank:vm-{}-disk-0", "tank:base-900-disk-0/vm-{}-disk-0"])
+async def test_a_disk_on_zfs_gets_its_new_name(
+    node: Node, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    handed = []
+
+    async def hand_over(_: ZfsPoolStorage, volume: VolumeId, vmid: int) -> None:
+        handed.append((str(volume), vmid))
+
+    monkeypatch.setattr(ZfsPoolStorage, "hand_over", hand_over)
+    old, new = name.format(200), name.format(201)
+    await node.store.write("storage.cfg", "zfspool: tank\n\tpool tank\n")
+    await node.store.write("nodes/n2/qemu-server/200.conf", f"scsi0: {old},size=1M\n")
+    await carry_out(Renumbering({"200": "201"}, {old: new}), node.store, node.storages)
+    assert handed == [(old, 201)] and node.guests()["201.conf"] == f"scsi0: {new},size=1M\n"
 
 
 async def test_where_nothing_clashes_nothing_is_done(node: Node) -> None:
