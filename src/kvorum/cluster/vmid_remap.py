@@ -2,8 +2,9 @@
 
 This is the first step of such a join, and it is undone with the join. A guest consists of its configuration
 with its snapshots, and of its volumes. Volumes that no configuration names are included, because under the
-old id they would belong to another guest. The join's notes have all old and new names, so the renumbering and
-its undo can both be repeated.
+old id they would belong to another guest. On a shared storage they may already belong to the cluster's guest,
+so they stay. The join's notes have all old and new names, so the renumbering and its undo can both be
+repeated.
 """
 
 from __future__ import annotations
@@ -102,11 +103,14 @@ async def draft(storages: Storages, own: Mapping[str, str], taken: Collection[st
     volumes = [volume for listed in found.values() for volume in listed]
     used = {str(volume.vmid) for volume in volumes if volume.vmid is not None}
     vmids = free_ids(clashing, {*own, *taken, *used})
+    named = {m["id"] for text in own.values() for m in _VOLUME.finditer(text)}
     names = {}
     for volume in volumes:
         if str(volume.vmid) not in vmids:
             continue
         id = VolumeId.parse(volume.volid)
+        if kinds[id.storage].entry.shared and volume.volid not in named:
+            continue
         try:
             names[volume.volid] = str(kinds[id.storage].handed_to(id, int(vmids[str(volume.vmid)])))
         except StorageError as error:

@@ -140,6 +140,12 @@ async def test_a_disk_on_zfs_gets_its_new_name(
     assert handed == [(old, 201)] and node.guests()["201.conf"] == f"scsi0: {new},size=1M\n"
 
 
+async def test_on_a_shared_storage_the_disks_of_the_clusters_guest_stay(node: Node) -> None:
+    await node.store.write("storage.cfg", f"dir: local\n\tpath {node.images.parent}\n\tshared 1\n")
+    what = await draft(node.storages, OWN, ("100", "102"))
+    assert sorted(what.volumes) == [f"local:{name}" for name in DISKS[:3]]
+
+
 async def test_where_nothing_clashes_nothing_is_done(node: Node) -> None:
     assert await draft(node.storages, OWN, ("200",)) == Renumbering()
     await carry_out(Renumbering(), node.store, node.storages)
