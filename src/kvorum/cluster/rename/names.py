@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass
 
 from kvorum.core.plain_text import lines
+from kvorum.replication import failover
 
 FORMER = "renamed-nodes.json"
 KEPT = 100
@@ -54,6 +55,8 @@ def present_name(text: str, name: str) -> str:
 
 def renamed(path: str, text: str, old: str, new: str) -> str:
     """Returns a file's text with the node's new name."""
+    if path.startswith(f"{failover.FOLDER}/"):
+        return _json(text, old, new)
     return _RENAMERS[path](text, old, new) if path in _RENAMERS else text
 
 

@@ -11,6 +11,7 @@ from kvorum.cluster.node_files import new_node_certificate
 from kvorum.cluster.rename.names import FILES, FORMER, FormerName, renamed, with_former
 from kvorum.core.errors import Conflict
 from kvorum.corosync import Configuration
+from kvorum.replication import failover
 from kvorum.store import Delete, Expect, MakeDirectory, Operation, Rename, Store, Write
 
 _ATTEMPTS = 5
@@ -40,7 +41,7 @@ def draft(
         text = listed.renamed(old, new).bumped().text
         operations.append(Write(CONFIGURATION, text.encode()))
         expect.append(Expect.of(file))
-    for path in FILES:
+    for path in (*FILES, *(f"{failover.FOLDER}/{vmid}" for vmid in store.names(failover.FOLDER))):
         found = store.read(path)
         if found is None:
             continue

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+import msgspec
 import pytest
+from msgspec.structs import replace
 
 from kvorum.cluster.create_join import cluster_on
 from kvorum.cluster.host import Host
@@ -19,6 +21,8 @@ from kvorum.core.errors import Conflict, OutcomeUnknown
 from kvorum.core.paths import Paths
 from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
 from kvorum.interface import Peers
+from kvorum.replication import failover
+from kvorum.replication.failover import Failover
 from kvorum.store import Expect, File, Member, Membership, Operation
 from kvorum.store.memory import MemoryStore
 from kvorum.store.rename_marker import RENAMING, listed_name
@@ -190,6 +194,14 @@ def is_called(world: World, name: str) -> bool:
     assert not world.paths.database.with_name(RENAMING).exists()
     assert world.what().cluster.journal.load() is None
     return True
+
+
+@pytest.mark.parametrize("role", ["source", "target"])
+async def test_the_record_of_a_failover_gets_the_new_name(world: World, role: str) -> None:
+    record = Failover(vmid=100, job="100-0", source="n1", target="n1", at=1.5, lost_s=2.0)
+    await world.store.write(failover.path(100), msgspec.json.encode(replace(record, **{role: "n3"})))
+    await rename_node(world.what(), "hp", "root@pam", world.log.append)
+    assert failover.read(world.store, 100) == replace(record, **{role: "hp"})
 
 
 async def test_a_node_is_renamed_with_all_its_files(world: World) -> None:
