@@ -18,6 +18,10 @@ FORMER = "renamed-nodes.json"
 KEPT = 100
 """The number of former names that are kept. The oldest are removed first."""
 _HOST = re.compile(r"[^\s,]+")
+_BY_NODE = ("node_status", "node_request")
+"""The JSON objects whose keys are nodes."""
+_NODE_FIELDS = ("node", "source", "target", "master_node", "maintenance_node", "failed_nodes")
+"""The JSON fields whose values are nodes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,7 +140,7 @@ def _authorized_keys(text: str, old: str, new: str) -> str:
 
 
 def _json(text: str, old: str, new: str) -> str:
-    """Rename the node in every key and value of HA's state or of the join tokens."""
+    """Rename the node in HA's state, in the record of a failover, or in the join tokens."""
     try:
         value = json.loads(text)
     except ValueError:
@@ -145,12 +149,17 @@ def _json(text: str, old: str, new: str) -> str:
     return text if changed == value else json.dumps(changed, indent=1) + "\n"
 
 
-def _deep(value: object, old: str, new: str) -> object:
+def _deep(value: object, old: str, new: str, field: str = "") -> object:
+    """Only fields that hold nodes change, because a node may be called ``node`` or ``online``."""
+    if isinstance(value, dict) and field in _BY_NODE:
+        return {new if key == old else key: item for key, item in value.items()}
     if isinstance(value, dict):
-        return {new if key == old else key: _deep(item, old, new) for key, item in value.items()}
+        return {key: _deep(item, old, new, key) for key, item in value.items()}
     if isinstance(value, list):
-        return [_deep(item, old, new) for item in value]
-    return new if value == old else value
+        return [_deep(item, old, new, field) for item in value]
+    if isinstance(value, str) and field == "cmd":
+        return re.sub(rf"^((?:migrate|relocate) \S+ ){re.escape(old)}$", rf"\g<1>{new}", value)
+    return new if value == old and field in _NODE_FIELDS else value
 
 
 def _lines(text: str, change: Callable[[str], str]) -> str:

@@ -59,6 +59,23 @@ def test_ha_state_and_join_tokens_get_the_new_name() -> None:
     assert renamed("priv/join-tokens.json", '[{"node": "n1"}]', "n3", "hp") == '[{"node": "n1"}]'
 
 
+@pytest.mark.parametrize("old", ["n3", "node", "target", "online", "migrate", "maintenance"])
+def test_in_ha_state_every_mention_of_the_node_changes_and_no_other_word(old: str) -> None:
+    def status(name: str) -> dict[str, object]:
+        resource = {
+            "state": "migrate", "node": name, "target": name, "failed_nodes": ["n1", name],
+            "maintenance_node": name, "cmd": f"migrate vm:1 {name}",
+        }  # fmt: skip
+        return {
+            "master_node": name,
+            "node_status": {name: "online"},
+            "node_request": {name: {"maintenance": 1}},
+            "service_status": {"vm:1": resource},
+        }
+
+    assert json.loads(renamed("ha/manager_status", json.dumps(status(old)), old, "hp")) == status("hp")
+
+
 def test_etc_hosts_keeps_addresses_domains_comments_and_other_names() -> None:
     text = "127.0.0.1 localhost\n10.0.0.3\tn3.example.org n3 # n3 is the old one\n10.0.0.4 n33 web.n3\n# n3\n"
     assert hosts(text, "n3", "hp") == (
