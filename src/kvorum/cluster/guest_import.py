@@ -116,7 +116,12 @@ def _options(entry: StorageEntry) -> list[str]:
 
 
 def _place(entry: StorageEntry) -> str:
-    place = entry.path or entry.options.get("pool") or entry.options.get("export") or ""
+    options = entry.options
+    if "server" in options:  # its path is only the mount point
+        folder = options.get("export") or options.get("share", "") + options.get("subdir", "")
+        place = f"{options['server']}:{folder}"
+    else:
+        place = entry.path or options.get("pool") or ""
     return f"{entry.type} {place}".strip()
 
 

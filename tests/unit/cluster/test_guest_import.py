@@ -44,6 +44,21 @@ def test_a_disk_on_a_storage_that_is_another_one_in_the_cluster_is_refused() -> 
     assert with_storages(other, GuestImport({"100": "memory: 64\n"}, OWN), "n2") == (other, [])
 
 
+@pytest.mark.parametrize(
+    ("own", "other"),
+    [
+        ("nfs: fast\n\tserver a\n\texport /vms\n", "nfs: fast\n\tserver b\n\texport /vms\n"),
+        ("nfs: fast\n\tserver a\n\texport /vms\n", "nfs: fast\n\tserver a\n\texport /other\n"),
+        ("cifs: fast\n\tserver a\n\tshare vms\n", "cifs: fast\n\tserver a\n\tshare other\n"),
+        ("cifs: fast\n\tserver a\n\tshare vms\n", "cifs: fast\n\tserver a\n\tshare vms\n\tsubdir /x\n"),
+    ],
+)
+def test_a_disk_on_another_server_or_share_of_the_same_name_is_refused(own: str, other: str) -> None:
+    brought = GuestImport({"100": GUEST}, own)
+    assert len(with_storages(other, brought, "n2")[1]) == 1
+    assert with_storages(own, brought, "n2") == (own, [])
+
+
 def test_a_disk_on_a_storage_not_for_this_node_or_unknown_is_refused() -> None:
     elsewhere = OWN + "\tnodes n1\n"
     assert (
