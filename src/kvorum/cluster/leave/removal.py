@@ -5,6 +5,8 @@ from __future__ import annotations
 import time
 from dataclasses import dataclass
 
+from kvorum.access.edits import remove_guest
+from kvorum.access.files import user_cfg
 from kvorum.cluster import join_token
 from kvorum.cluster.certificates import CertificateError, fingerprint
 from kvorum.cluster.create_join import CONFIGURATION
@@ -51,6 +53,8 @@ def draft(store: Store, node: str, who: str, now: float) -> Removal | None:
         if found is None:
             continue
         text, said = cleaned(path, found.text, names)
+        if path == user_cfg.FILE and own_fingerprint(store, node):
+            text = _without_rights(text, guests_of(store, node))
         if text != found.text:
             operations.append(Write.of(path, text))
             expect.append(Expect.of(found))
@@ -113,6 +117,14 @@ def own_fingerprint(store: Store, node: str) -> str:
         return fingerprint(file.data) if file else ""
     except CertificateError:
         return ""
+
+
+def _without_rights(text: str, guests: tuple[str, ...]) -> str:
+    """Returns user.cfg without the guests' permissions and pools, which later guests would inherit."""
+    before = after = user_cfg.UserConfig.parse(text)
+    for vmid in filter(str.isdecimal, guests):
+        after = remove_guest(after, int(vmid))
+    return text if after is before else after.render()
 
 
 def _remembered(store: Store, node: str, who: str, now: float, expect: list[Expect]) -> list[Operation]:

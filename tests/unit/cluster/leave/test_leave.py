@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from kvorum.access import read_users
 from kvorum.cluster import join_token
 from kvorum.cluster.create_join import Cluster, cluster_on
 from kvorum.cluster.host import Host
@@ -114,6 +115,18 @@ async def test_only_the_name_of_a_removed_node_remains_in_the_list_of_former_nod
     told = store.read(removed.FILE)
     assert told is not None and removed.find(told.text, known.lower()) is not None
     assert await remove(store, "n3", "root@pam") is None
+
+
+async def test_guests_that_are_removed_with_their_node_lose_their_permissions_and_pool(
+    node: tuple[Cluster, PlayedHost, MemoryStore],
+) -> None:
+    _, _, store = node
+    await store.write("nodes/n3/qemu-server/100.conf", "memory: 64\n")
+    acl = "".join(f"acl:1:{path}:joe@pve:PVEVMUser:\n" for path in ("/nodes/n3", "/vms/100", "/vms/101"))
+    await store.write("user.cfg", f"user:joe@pve:1:0::::::\npool:web::100,101::\n{acl}")
+    await remove(store, "n3", "root@pam", ("100",))
+    users = read_users(store)
+    assert [grant.path for grant in users.grants] == ["/vms/101"] and users.pools["web"].vms == {101}
 
 
 async def test_the_token_that_a_node_came_with_goes_with_it(
