@@ -21,6 +21,7 @@ from kvorum.cluster.host import Host
 from kvorum.cluster.node_files import ensure_node_files
 from kvorum.cluster.page_certificate import keep_page_certificate, page_certificate
 from kvorum.cluster.saga import C, Journal, Plan, State, Step, carry_out, interrupted
+from kvorum.cluster.storage_secrets import keep_storage_secrets, storage_secrets
 from kvorum.cluster.vmid_remap import Renumbering
 from kvorum.cluster.vmid_remap import carry_out as move_guests
 from kvorum.cluster.withdrawal import Withdrawal, Withdrawals
@@ -211,6 +212,7 @@ class Joining:
         cluster = self.cluster
         cluster.withdrawals.forget(Configuration.read(self.notes["configuration"]).cluster_name)
         await keep_page_certificate(cluster.store, self.notes)
+        await keep_storage_secrets(cluster.store, self.notes)
         await ensure_node_files(cluster.store, cluster.paths)
 
     async def renumber(self) -> None:
@@ -275,6 +277,7 @@ async def join(
     daemon.
     """
     notes = {"backup": cluster.host.new_backup(), **(peer_notes or {}), **page_certificate(cluster.store)}
+    notes |= storage_secrets(cluster.store)
     if renumbering is not None and renumbering.vmids:
         notes["renumbering"] = renumbering.text()
     async with changing(cluster):

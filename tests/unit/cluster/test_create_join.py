@@ -13,6 +13,7 @@ from kvorum.cluster.withdrawal import Withdrawal
 from kvorum.core.errors import Conflict, Unreachable
 from kvorum.core.paths import Paths
 from kvorum.corosync import ConfiguredNode, new_cluster
+from kvorum.storage.passwords import drop_passwords, password_of, put_password
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 
@@ -155,6 +156,23 @@ async def test_join_takes_the_clusters_configuration_and_sets_its_own_database_a
     (backup,) = host.backups.iterdir()
     assert (backup / "config.db").read_text() == "old"
     assert host.corosync_runs and host.store_runs and peer.listed
+
+
+async def test_a_storage_that_comes_with_a_joining_node_keeps_its_password(
+    node: tuple[Cluster, FakeHost, MemoryStore], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster, host, store = node
+    own, both = (f"cifs: {id}\n\tserver nas\n\tshare {id}\n\tusername me\n" for id in ("own", "both"))
+    await store.write("storage.cfg", f"{own}\n{both}")
+    await store.transact([*put_password("own", "secret"), *put_password("both", "mine")])
+
+    async def the_clusters_files_arrive() -> None:
+        await store.write("storage.cfg", f"{both}\n{own}\tnodes n1\n")
+        await store.transact([*drop_passwords(store, "own", "password"), *put_password("both", "theirs")])
+
+    monkeypatch.setattr(host, "start_corosync", the_clusters_files_arrive)
+    await join(cluster, FakePeer(), lambda _line: None)
+    assert (password_of(store, "own"), password_of(store, "both")) == ("secret", "theirs")
 
 
 @pytest.mark.parametrize("fail", ["stop_store", "start_corosync", "restart_store"])

@@ -1,0 +1,43 @@
+"""Keeps the passwords of the storages that a joining node brings into the cluster (``guest_import``)."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+
+from kvorum.storage import StorageConfig, StorageEntry
+from kvorum.storage.config import FILE
+from kvorum.storage.passwords import SECRETS, password_of, put_password
+from kvorum.store import Operation, Store
+
+_NOTE = "storage_secrets"
+
+
+def storage_secrets(store: Store) -> dict[str, str]:
+    """Returns the secrets of this node's storages as an entry for the join's journal."""
+    rows = [
+        [entry.id, {**entry.options, "nodes": store.node}, setting, secret]
+        for entry in _entries(store)
+        for setting in SECRETS
+        if (secret := password_of(store, entry.id, setting))
+    ]
+    return {_NOTE: json.dumps(rows)} if rows else {}
+
+
+async def keep_storage_secrets(store: Store, notes: Mapping[str, str]) -> None:
+    """Write the secrets from the join's journal for the storages that the cluster has got from this node.
+
+    Raises the errors of ``Store.transact``.
+    """
+    present = {entry.id: entry.options for entry in _entries(store)}
+    operations: list[Operation] = []
+    for id, options, setting, secret in json.loads(notes.get(_NOTE, "[]")):
+        if present.get(id) == options and not password_of(store, id, setting):
+            operations += put_password(id, secret, setting)
+    if operations:
+        await store.transact(operations, who="pvecm add")
+
+
+def _entries(store: Store) -> tuple[StorageEntry, ...]:
+    file = store.read(FILE)
+    return StorageConfig.parse(file.text if file is not None else "").entries
