@@ -143,6 +143,65 @@ async def test_guests_wait_for_quorum_and_those_that_moved_are_not_started(
     assert world.begun == [100]
 
 
+@pytest.fixture
+def delays(monkeypatch: pytest.MonkeyPatch) -> asyncio.Queue[tuple[float, asyncio.Event]]:
+    """The delays of the start at boot. Each lasts until its event is set."""
+    begun: asyncio.Queue[tuple[float, asyncio.Event]] = asyncio.Queue()
+    real = asyncio.sleep
+
+    async def sleep(seconds: float) -> None:
+        if seconds < 100:
+            await real(seconds)
+            return
+        over = asyncio.Event()
+        begun.put_nowait((seconds, over))
+        await over.wait()
+
+    monkeypatch.setattr(asyncio, "sleep", sleep)
+    return begun
+
+
+async def test_guests_start_after_the_delay_of_their_node_unless_they_moved_meanwhile(
+    world: World, delays: asyncio.Queue[tuple[float, asyncio.Event]]
+) -> None:
+    await world.guest(100, "onboot: 1\n")
+    await world.guest(101, "onboot: 1\n")
+    await world.store.write("nodes/n1/config", "startall-onboot-delay: 120\n")
+    upid = world.host.come_up()
+    seconds, over = await asyncio.wait_for(delays.get(), DEADLINE_S)
+    assert seconds == 120 and world.begun == []
+    assert "waiting 120 seconds (startall-onboot-delay)" in world.tasks.logs[0].text
+    here, there = (f"nodes/{node}/qemu-server/101.conf" for node in ("n1", "n2"))
+    await world.store.transact([MakeDirectory("nodes/n2/qemu-server"), Rename(here, there)])
+    over.set()
+    await asyncio.wait_for(world.tasks.running[upid], DEADLINE_S)
+    assert world.begun == [100]
+
+
+async def test_quorum_that_is_lost_during_the_delay_is_waited_for_again(
+    world: World, delays: asyncio.Queue[tuple[float, asyncio.Event]]
+) -> None:
+    await world.guest(100, "onboot: 1\n")
+    await world.store.write("nodes/n1/config", "startall-onboot-delay: 120\n")
+    upid = world.host.come_up()
+    _, over = await asyncio.wait_for(delays.get(), DEADLINE_S)
+    world.tasks.logs[0].wanted["minutes for quorum"] = told = asyncio.Event()
+    world.quorum(False)
+    over.set()
+    await asyncio.wait_for(told.wait(), DEADLINE_S)
+    world.quorum(True)
+    await asyncio.wait_for(world.tasks.running[upid], DEADLINE_S)
+    assert world.begun == [100]
+
+
+@pytest.mark.parametrize("text", ["soon", "-1", "301"])
+async def test_an_invalid_delay_keeps_no_guest_off(world: World, text: str) -> None:
+    await world.guest(100, "onboot: 1\n")
+    await world.store.write("nodes/n1/config", f"startall-onboot-delay: {text}\n")
+    said = await world.up()
+    assert world.begun == [100] and f"startall-onboot-delay '{text}' is ignored" in said.warnings[0]
+
+
 async def test_operations_interrupted_by_a_power_cut_keep_no_guest_off(world: World) -> None:
     section = "[one]\nmemory: 64\nsnaptime: 1\nsnapstate: prepare\n"
     await world.guest(100, f"lock: snapshot\nonboot: 1\n{section}")

@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 from kvorum.core.errors import DeadlineExceeded, KvorumError, NoQuorum
+from kvorum.core.options_file import OptionsFile
 from kvorum.guests.high_availability import HighAvailability
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.lifecycle.ordered import shut_down_in_order, start_in_order, starts_at_boot
@@ -28,6 +29,9 @@ QUORUM_DEADLINE_S = 3600.0
 
 After a power failure, a cluster normally regains quorum within minutes.
 """
+DELAY = "startall-onboot-delay"
+"""The option in nodes/N/config that delays the start, in seconds."""
+LONGEST_DELAY_S = 300
 USER = "root@pam"
 
 
@@ -78,6 +82,7 @@ class HostGuests:
         try:
             await self._quorum(said)
             await self.settle()
+            await self._delay(said)
             # Only now is it known which guests are ours. Some may have been moved while this node was off.
             registry = self._manager.registry
             vmids = [vmid for vmid in registry.vmids() if starts_at_boot(self._manager, vmid)]
@@ -91,6 +96,18 @@ class HostGuests:
             self._coming_up = ""
             if not self._leaving:
                 self._mark.unlink(missing_ok=True)
+
+    async def _delay(self, said: TaskLog) -> None:
+        """Wait as long as the node's options say, and then for quorum if it was lost meanwhile."""
+        store = self._manager.store
+        file = store.read(f"nodes/{store.node}/config")
+        text = OptionsFile.parse(file.text if file else "").values.get(DELAY) or "0"
+        if not text.isdecimal() or int(text) > LONGEST_DELAY_S:
+            said.warn(f"{DELAY} '{text}' is ignored; set it to 0 to {LONGEST_DELAY_S} seconds")
+        elif seconds := int(text):
+            said.line(f"waiting {seconds} seconds ({DELAY})")
+            await asyncio.sleep(seconds)
+            await self._quorum(said)
 
     async def _quorum(self, said: TaskLog) -> None:
         membership = self._manager.store.membership

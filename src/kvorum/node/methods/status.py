@@ -60,7 +60,11 @@ class Config(NodePath):
         description="Is stored, but has no effect: there is no automatic ballooning.",
     )
     startall_onboot_delay: int | None = Field(
-        None, alias="startall-onboot-delay", ge=0, le=300, description="Is stored, but has no effect."
+        None,
+        alias="startall-onboot-delay",
+        ge=0,
+        le=300,
+        description="The seconds to wait at boot before the guests with 'onboot' are started.",
     )
     wakeonlan: str | None = Field(
         None, description="The node's MAC address for wake on LAN, and options for sending the packet."
