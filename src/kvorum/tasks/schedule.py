@@ -80,4 +80,7 @@ def enabled(job: Section) -> bool:
 def next_run(event: CalendarEvent, moment: float) -> float | None:
     """Returns the first time of a schedule after ``moment``, by the node's time zone. In Unix seconds."""
     found = event.next_after(datetime.datetime.fromtimestamp(moment))
-    return None if found is None else found.timestamp()
+    if found is None:
+        return None
+    # When summer time ends, an hour is repeated. During its second pass, the first one is in the past.
+    return found.timestamp() if found.timestamp() > moment else found.replace(fold=1).timestamp()

@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import datetime
+import time
+from collections.abc import Iterator
 from pathlib import Path
+
+import pytest
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.sections import Section
@@ -61,6 +65,31 @@ def test_another_nodes_clock_starts_no_run_twice_and_one_set_back_keeps_none_fro
     assert due(job(), ran, "n2", NIGHT + 1)[0] == []
     early = due(job(), ran, "n1", NIGHT - CLOCK_SET_BACK_S - HOUR)[1]
     assert due(job(), early, "n1", NIGHT)[0] == ["a"]
+
+
+@pytest.fixture
+def summer_time_ends(monkeypatch: pytest.MonkeyPatch) -> Iterator[float]:
+    """The moment at which the node's clock goes from 03:00 back to 02:00."""
+    with monkeypatch.context() as patch:
+        patch.setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")
+        time.tzset()
+        yield datetime.datetime(2026, 10, 25, 1, tzinfo=datetime.UTC).timestamp()
+    time.tzset()
+
+
+def test_a_job_that_is_new_in_the_repeated_hour_runs_once_when_it_is_due(summer_time_ends: float) -> None:
+    jobs, half_past = job(schedule="02:30"), summer_time_ends + HOUR / 2
+    run, looked, following = due(jobs, {}, "n1", summer_time_ends + 60)
+    assert (run, following) == ([], half_past)
+    run, looked, following = due(jobs, looked, "n1", half_past + 1)
+    assert (run, following) == (["a"], half_past + 24 * HOUR)
+
+
+def test_a_run_that_is_made_up_for_in_the_repeated_hour_starts_once(summer_time_ends: float) -> None:
+    jobs = job(schedule="*/15", **{"repeat-missed": "1"})
+    run, looked, _ = due(jobs, {"a": JobState(summer_time_ends - HOUR, "*/15")}, "n1", summer_time_ends + 60)
+    assert run == ["a"]
+    assert due(jobs, looked, "n1", summer_time_ends + 61)[0] == []
 
 
 def test_disabled_foreign_invalid_and_rescheduled_jobs_do_not_run() -> None:
