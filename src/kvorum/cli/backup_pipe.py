@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
-from kvorum.cli.failures import UsageFailure
+from kvorum.cli.failures import CommandFailure, UsageFailure
 
 Parameters = Mapping[str, str | list[str]]
 _PLACE = "/var/tmp"  # noqa: S108  # the files in it are in private folders
@@ -34,18 +34,23 @@ def read_backup(parameters: Parameters) -> Iterator[dict[str, str | list[str]]]:
 def write_backup(parameters: Parameters, run: Callable[[Parameters], int]) -> int:
     """Let ``run`` back up one guest to a temporary folder, and write the archive to standard output.
 
-    Returns the exit status. Raises ``UsageFailure`` unless exactly one VM is given and stdout is redirected.
+    Returns the exit status. Raises ``UsageFailure`` unless exactly one VM is given and stdout is redirected,
+    and ``CommandFailure`` if no backup was made.
     """
     others = {name: value for name, value in parameters.items() if name not in ("stdout", "storage")}
-    if len(parameters.get("vmid", ())) != 1:
+    vmids = parameters.get("vmid", ())
+    if len(vmids) != 1 or not vmids[0].isdecimal():
         raise UsageFailure("400 --stdout writes the backup of one VM; give one VM id")
     if sys.stdout.isatty():
         raise UsageFailure("400 --stdout writes the backup itself; redirect it to a file or a pipe")
     place = str(parameters.get("dumpdir") or parameters.get("tmpdir") or _PLACE)
     with tempfile.TemporaryDirectory(prefix="vzdump-", dir=place) as folder:
-        status = run({**others, "dumpdir": folder})
-        for archive in Path(folder).glob("*.vma*") if status == 0 else ():
-            with archive.open("rb") as file:
-                shutil.copyfileobj(file, sys.stdout.buffer, 1 << 20)
+        if status := run({**others, "dumpdir": folder}):
+            return status
+        archive = next(Path(folder).glob("*.vma*"), None)
+        if archive is None:
+            raise CommandFailure(f"no backup of VM {vmids[0]} was made; run vzdump on the VM's node")
+        with archive.open("rb") as file:
+            shutil.copyfileobj(file, sys.stdout.buffer, 1 << 20)
         sys.stdout.flush()
-    return status
+    return 0

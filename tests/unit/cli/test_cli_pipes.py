@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from kvorum.cli import backup_pipe, console
-from kvorum.cli.failures import UsageFailure
+from kvorum.cli.failures import CommandFailure, UsageFailure
 from kvorum.cli.main import local_node, main
 
 MONITOR = f"/nodes/{local_node()}/qemu/100/monitor"
@@ -64,6 +64,17 @@ def test_a_backup_goes_to_standard_output_and_its_log_does_not(tmp_path, monkeyp
     assert not list(tmp_path.glob("vzdump-*"))
     with pytest.raises(UsageFailure, match="one VM"):
         backup_pipe.write_backup({"all": "1", "stdout": "1"}, run)
+
+
+def test_a_backup_to_standard_output_fails_if_the_vm_is_on_another_node(api, capsys) -> None:
+    api.answer(f"POST /nodes/{local_node()}/vzdump", "OK")
+    assert main("vzdump", ["100", "--stdout"]) == CommandFailure.exit_status
+    assert "no backup of VM 100" in capsys.readouterr().err
+
+
+def test_a_list_of_vms_in_one_word_does_not_go_to_standard_output(api, capsys) -> None:
+    assert main("vzdump", ["100,101", "--stdout"]) == UsageFailure.exit_status
+    assert "give one VM id" in capsys.readouterr().err and not api.asked
 
 
 def test_all_second_factors_are_deleted_unless_one_is_named(api, capsys) -> None:
