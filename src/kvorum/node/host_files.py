@@ -7,6 +7,7 @@ names the link's target.
 
 from __future__ import annotations
 
+import asyncio
 import datetime
 import errno
 import hashlib
@@ -47,6 +48,8 @@ class HostFiles:
     def __init__(self, etc: Path = Path("/etc"), zones: Path = Path("/usr/share/zoneinfo")) -> None:
         self.etc = etc
         self._zones = zones
+        self.editing = asyncio.Lock()
+        """Held by an API method from reading a file until it has written it, so that no change is lost."""
 
     # Name servers
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
@@ -51,6 +52,18 @@ async def test_a_file_that_others_manage_is_not_written(ctx: Context, tmp_path: 
     with pytest.raises(KvorumError, match=r"is a link to .*managed"):
         await files.set_dns(ctx, Dns(node="n1", search="x", dns1="192.0.2.2"))
     assert (tmp_path / "managed").read_text() == "nameserver 127.0.0.53\n"
+
+
+async def test_only_one_of_two_simultaneous_changes_with_the_same_digest_is_made(
+    ctx: Context, tmp_path: Path
+) -> None:
+    digest = str((await files.read_hosts(ctx, NODE))["digest"])
+    first, second = await asyncio.gather(
+        *(files.set_hosts(ctx, Hosts(node="n1", data=f"127.0.0.1 {name}", digest=digest)) for name in "ab"),
+        return_exceptions=True,
+    )
+    assert first is None and isinstance(second, Conflict)
+    assert (tmp_path / "hosts").read_text() == "127.0.0.1 a\n"
 
 
 async def test_hosts_are_replaced_only_if_nobody_else_did(ctx: Context, tmp_path: Path) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 from typing import Any
 
@@ -91,6 +92,16 @@ async def test_a_new_bridge_waits_and_the_difference_is_shown(ctx: Context, file
     assert "+iface vmbr1 inet static\n" in str(page.beside["changes"])
     with pytest.raises(ParameterError, match="'vmbr1' is already configured"):
         await network.create(ctx, Interface(node="n1", iface="vmbr1", type="bridge"))
+
+
+async def test_simultaneous_changes_are_all_kept(ctx: Context, file: Path) -> None:
+    await network.create(ctx, Interface(node="n1", iface="vmbr1", type="bridge"))
+    await asyncio.gather(
+        network.create(ctx, Interface(node="n1", iface="vmbr2", type="bridge")),
+        network.update(ctx, ChangedInterface(node="n1", iface="vmbr0", type="bridge", mtu=9000)),
+        network.delete(ctx, InterfacePath(node="n1", iface="vmbr1")),
+    )
+    assert "vmbr2" in pending(file) and "mtu 9000" in pending(file) and "vmbr1" not in pending(file)
 
 
 async def test_a_change_keeps_unrelated_settings(ctx: Context, file: Path) -> None:

@@ -56,7 +56,9 @@ async def read_dns(ctx: Context, p: NodePath) -> Row:
 async def set_dns(ctx: Context, p: Dns) -> None:
     """Write DNS settings."""
     servers = [server for server in (p.dns1, p.dns2, p.dns3) if server]
-    await asyncio.to_thread(ctx.service(HostFiles).set_dns, p.search, servers)
+    files = ctx.service(HostFiles)
+    async with files.editing:
+        await asyncio.to_thread(files.set_dns, p.search, servers)
 
 
 @method("GET", "/nodes/{node}/time", permission=AUDIT, where=Where.NODE, protected=True)
@@ -70,7 +72,9 @@ async def read_time(ctx: Context, p: NodePath) -> Row:
 @method("PUT", "/nodes/{node}/time", permission=MODIFY, where=Where.NODE, protected=True)
 async def set_time(ctx: Context, p: TimeZone) -> None:
     """Set time zone."""
-    await asyncio.to_thread(ctx.service(HostFiles).set_timezone, p.timezone)
+    files = ctx.service(HostFiles)
+    async with files.editing:
+        await asyncio.to_thread(files.set_timezone, p.timezone)
     time.tzset()
 
 
@@ -85,6 +89,7 @@ async def read_hosts(ctx: Context, p: NodePath) -> Row:
 async def set_hosts(ctx: Context, p: Hosts) -> None:
     """Write /etc/hosts."""
     files = ctx.service(HostFiles)
-    if p.digest and (await asyncio.to_thread(files.hosts))[1] != p.digest:
-        raise Conflict("detected modified configuration - file changed by other user? Try again.")
-    await asyncio.to_thread(files.set_hosts, p.data)
+    async with files.editing:
+        if p.digest and (await asyncio.to_thread(files.hosts))[1] != p.digest:
+            raise Conflict("detected modified configuration - file changed by other user? Try again.")
+        await asyncio.to_thread(files.set_hosts, p.data)

@@ -185,50 +185,55 @@ async def read(ctx: Context, p: InterfacePath) -> Row:
 async def create(ctx: Context, p: Interface) -> None:
     """Create network device configuration."""
     files = ctx.service(HostFiles)
-    current, pending = await asyncio.to_thread(_texts, files)
-    old = Interfaces.parse(current if pending is None else pending)
-    included = await asyncio.to_thread(sourced, files, old)
-    if p.iface in old.names():
-        raise ParameterError({"iface": f"interface '{p.iface}' is already configured"})
-    new = network_config.change(old, p.iface, p.given())
-    await _check(new, included, p)
-    await asyncio.to_thread(files.write, PENDING, new.render())
+    async with files.editing:
+        current, pending = await asyncio.to_thread(_texts, files)
+        old = Interfaces.parse(current if pending is None else pending)
+        included = await asyncio.to_thread(sourced, files, old)
+        if p.iface in old.names():
+            raise ParameterError({"iface": f"interface '{p.iface}' is already configured"})
+        new = network_config.change(old, p.iface, p.given())
+        await _check(new, included, p)
+        await asyncio.to_thread(files.write, PENDING, new.render())
 
 
 @method("PUT", "/nodes/{node}/network/{iface}", permission=MODIFY, where=Where.NODE, protected=True)
 async def update(ctx: Context, p: ChangedInterface) -> None:
     """Update network device configuration."""
     files = ctx.service(HostFiles)
-    current, pending = await asyncio.to_thread(_texts, files)
-    old = Interfaces.parse(current if pending is None else pending)
-    included = await asyncio.to_thread(sourced, files, old)
-    refuse_sourced(included, p.iface)
-    if p.iface not in old.names() and not any(row["iface"] == p.iface for row in await _kernel()):
-        raise ParameterError({"iface": f"node '{p.node}' has no interface '{p.iface}'"})
-    new = network_config.change(old, p.iface, p.given(), p.delete)
-    await _check(new, included, p)
-    await asyncio.to_thread(files.write, PENDING, new.render())
+    async with files.editing:
+        current, pending = await asyncio.to_thread(_texts, files)
+        old = Interfaces.parse(current if pending is None else pending)
+        included = await asyncio.to_thread(sourced, files, old)
+        refuse_sourced(included, p.iface)
+        if p.iface not in old.names() and not any(row["iface"] == p.iface for row in await _kernel()):
+            raise ParameterError({"iface": f"node '{p.node}' has no interface '{p.iface}'"})
+        new = network_config.change(old, p.iface, p.given(), p.delete)
+        await _check(new, included, p)
+        await asyncio.to_thread(files.write, PENDING, new.render())
 
 
 @method("DELETE", "/nodes/{node}/network/{iface}", permission=MODIFY, where=Where.NODE, protected=True)
 async def delete(ctx: Context, p: InterfacePath) -> None:
     """Delete network device configuration."""
     files = ctx.service(HostFiles)
-    current, pending = await asyncio.to_thread(_texts, files)
-    old = Interfaces.parse(current if pending is None else pending)
-    refuse_sourced(await asyncio.to_thread(sourced, files, old), p.iface)
-    check_unused(old, p.iface)
-    try:
-        new = old.without(p.iface)
-    except InterfacesError as error:
-        raise ParameterError({"iface": str(error)}) from None
-    await asyncio.to_thread(files.write, PENDING, new.render())
+    async with files.editing:
+        current, pending = await asyncio.to_thread(_texts, files)
+        old = Interfaces.parse(current if pending is None else pending)
+        refuse_sourced(await asyncio.to_thread(sourced, files, old), p.iface)
+        check_unused(old, p.iface)
+        try:
+            new = old.without(p.iface)
+        except InterfacesError as error:
+            raise ParameterError({"iface": str(error)}) from None
+        await asyncio.to_thread(files.write, PENDING, new.render())
 
 
 @method("DELETE", "/nodes/{node}/network", permission=MODIFY, where=Where.NODE, protected=True)
 async def revert(ctx: Context, p: NodePath) -> None:
     """Revert network configuration changes."""
-    await asyncio.to_thread(ctx.service(HostFiles).remove, PENDING)
+    files = ctx.service(HostFiles)
+    async with files.editing:
+        await asyncio.to_thread(files.remove, PENDING)
 
 
 @method("PUT", "/nodes/{node}/network", permission=MODIFY, where=Where.NODE, protected=True, task=True)
