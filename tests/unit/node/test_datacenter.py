@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 import pytest
 from node_world import context
@@ -156,3 +157,20 @@ def test_packages_are_read_off_dpkgs_list(tmp_path: Path) -> None:
     )
     assert packages(file) == "corosync 3.1.9\n"
     assert packages(tmp_path / "none").startswith("unknown")
+
+
+async def test_a_change_of_a_nodes_options_does_not_undo_a_simultaneous_one(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    ctx = context()
+    transact = ctx.store.transact
+
+    async def overtaken(*arguments: Any, **options: Any) -> int:
+        monkeypatch.setattr(ctx.store, "transact", transact)
+        await status.set_config(ctx, Config(node="n1", description="Rack 7"))
+        return await transact(*arguments, **options)
+
+    monkeypatch.setattr(ctx.store, "transact", overtaken)
+    with pytest.raises(Conflict):
+        await status.set_config(ctx, Config(node="n1", wakeonlan="02:00:5E:00:53:01"))
+    assert (await status.read_config(ctx, ConfigQuestion(node="n1")))["description"] == "Rack 7\n"

@@ -15,7 +15,7 @@ from kvorum.node import facts, node_config, record, report, wake
 from kvorum.node.methods.models import AUDIT, CLUSTER_AUDIT, CLUSTER_MODIFY, NodePath, Row
 from kvorum.node.services import ServiceControl
 from kvorum.node.version import VERSION, Version
-from kvorum.store import Write, expect_digest
+from kvorum.store import Expect, Write, expect_digest
 
 _POWER = Privilege("/nodes/{node}", "Sys.PowerMgmt")
 _TAP = re.compile(r"tap(?P<vmid>\d+)i(?P<card>\d+)")
@@ -170,8 +170,8 @@ async def set_config(ctx: Context, p: Config) -> None:
     new = new.changed({key: str(value) for key, value in given.items()}, p.delete)
     if p.description is not None or "description" in p.delete:
         new = new.with_description(p.description or "")
-    expect = [expect_digest(file, path, p.digest)] if p.digest else []
-    await ctx.store.transact([Write.of(path, new.render())], expect, who=ctx.identity.name)
+    expect = expect_digest(file, path, p.digest) if p.digest else Expect.as_read(path, file)
+    await ctx.store.transact([Write.of(path, new.render())], [expect], who=ctx.identity.name)
 
 
 @method(
