@@ -158,6 +158,16 @@ def test_a_node_without_ha_guests_is_never_reset() -> None:
     assert not world.counts["reset"]
 
 
+def test_a_node_without_quorum_keeps_its_watchdog_while_it_has_a_guest_to_start() -> None:
+    world = calm(THREE)
+    world.side["n3"] = world.direct["n3"] = 1
+    world.reconnect()
+    world.run(3)
+    world.hosts["n3"].running.clear()
+    world.run(10)
+    assert world.counts["reset"] == 1
+
+
 def paused_between_the_look_at_the_lease_and_the_feeding(seed: int) -> None:
     """n3 is cut off. Its LRM pauses just before the lease ends, then feeds the watchdog just in time."""
     world = World(random.Random(seed), THREE)
@@ -248,16 +258,37 @@ def test_a_node_waits_until_nobody_else_relies_on_the_device(monkeypatch: Patch)
             device_given_to_a_node_whose_lrm_was_paused(seed)
 
 
+def takeover_delayed_by_a_partition(seed: int) -> None:
+    """Corosync loses n1 just before it takes n3's guest over. The change arrives after n3 has returned."""
+    world = World(random.Random(seed), THREE)
+    world.run(30)
+    world.power_off(world.hosts["n3"])
+    world.run(11.5)
+    world.side["n1"] = 1
+    world.reconnect()
+    world.run(3)
+    world.power_on(world.hosts["n3"])
+    world.run(30)
+    world.side["n1"] = 0
+    world.reconnect()
+    world.run(30)
+
+
+def test_a_takeover_that_arrives_late_is_refused(monkeypatch: Patch) -> None:
+    for seed in range(12):
+        takeover_delayed_by_a_partition(seed)
+
+    def unconditional(*facts: Any) -> crm.Transaction:
+        return replace(crm.write(*facts), status_version=None, record_versions={}, home_versions={})
+
+    monkeypatch.setattr(host, "write", unconditional)
+    with pytest.raises(Violation, match="and runs on"):
+        for seed in range(12):
+            takeover_delayed_by_a_partition(seed)
+
+
 def wait_too_short(patch: Patch) -> None:
     patch.setattr(Timing, "fenced", property(lambda self: self.lease + self.watchdog + self.margin - 6))
-
-
-def take_over_without_a_version(patch: Patch) -> None:
-    def unconditional(*facts: object) -> crm.Transaction:
-        found = crm.write(*facts)  # type: ignore[arg-type]
-        return replace(found, status_version=None, record_versions={}, home_versions={})
-
-    patch.setattr(host, "write", unconditional)
 
 
 def confirm_a_fenced_node(patch: Patch) -> None:
@@ -357,7 +388,6 @@ class Mutation:
 
 MUTATIONS = [
     Mutation(wait_too_short),
-    Mutation(take_over_without_a_version, first=800),
     Mutation(confirm_a_fenced_node),
     Mutation(obey_what_may_be_rolled_back),
     Mutation(count_a_lease_from_the_echo),

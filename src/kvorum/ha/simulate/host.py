@@ -198,9 +198,6 @@ class Host:
         """Feed the watchdog while the lease holds, and disarm it if the node does not need it."""
         present, status = self.present(), self.files().status
         needed = lrm.needs_lease(agent, status, present)
-        view = self.world.store.views[self.name]
-        if not present and (view is None or not view.quorate):
-            needed = False  # nothing can start before the node is a member again
         if not needed and self.armed and not lrm.may_disarm(present, final=status is self._final):
             needed = True
             self._confirm(status)
