@@ -200,15 +200,30 @@ def may_end(agent: Agent, status: ManagerStatus, running: Collection[str]) -> bo
 def _mode(agent: Agent, status: ManagerStatus) -> Mode:
     if agent.leaving is not None:
         nowhere = NodeState.ONLINE not in status.nodes.values()  # as when the whole cluster shuts down
-        stays = agent.leaving is Leaving.RESTART and any(
-            each.node == agent.node and each.state not in _IDLE for each in status.resources.values()
-        )
-        if agent.mode is Mode.MAINTENANCE and (nowhere or stays or status.disarm is not None):
+        stay = nowhere or status.disarm is not None or _guests_stay(agent, status)
+        if agent.mode is Mode.MAINTENANCE and stay:
             return Mode.RESTART  # the guests can't move away, so they wait for this node
         return agent.mode
     if status.disarm is not None and not any(_counts_on(each) for each in status.resources.values()):
         return Mode.DISARM
     return Mode.MAINTENANCE if agent.node in status.maintenance else Mode.ACTIVE
+
+
+def _guests_stay(agent: Agent, status: ManagerStatus) -> bool:
+    """Return whether an LRM that ends in maintenance has guests left, and won't wait for them to move."""
+    left = [each for each in status.resources.values() if each.node == agent.node and each.state not in _IDLE]
+    if agent.leaving is Leaving.REBOOT and agent.node in status.maintenance:
+        return bool(left) and all(map(_has_no_target, left))
+    return bool(left) and agent.leaving is Leaving.RESTART
+
+
+def _has_no_target(status: Status) -> bool:
+    """Return whether the manager has found no other node for a resource whose node is in maintenance.
+
+    The manager sets ``maintenance_node`` in the round in which it would begin the move.
+    """
+    unmoved = status.state is State.STARTED and status.maintenance_node == status.node
+    return unmoved and not status.failed_moves
 
 
 def _counts_on(status: Status) -> bool:

@@ -112,3 +112,20 @@ def test_a_daemon_that_restarts_in_maintenance_has_the_remaining_guests_frozen()
     agent = leave(Agent("n1", Mode.MAINTENANCE), Leaving.RESTART, Policy.CONDITIONAL)
     assert plan(agent, in_maintenance(State.STARTED), HERE, [SID])[0].mode is Mode.RESTART
     assert plan(agent, in_maintenance(State.STOPPED), HERE, [])[0].mode is Mode.MAINTENANCE
+
+
+def test_a_node_that_reboots_in_maintenance_stops_a_guest_that_may_run_nowhere_else() -> None:
+    agent = leave(Agent("n1", Mode.MAINTENANCE), Leaving.REBOOT, Policy.CONDITIONAL)
+    agent, jobs = plan(agent, in_maintenance(State.STARTED, maintenance_node="n1"), HERE, [SID])
+    assert (agent.mode, jobs) == (Mode.RESTART, [Job(Action.STOP, SID, "")])
+    assert may_end(agent, in_maintenance(State.FREEZE), [])
+
+
+def test_a_node_that_reboots_in_maintenance_waits_for_guests_that_may_still_move() -> None:
+    agent = leave(Agent("n1", Mode.MAINTENANCE), Leaving.REBOOT, Policy.CONDITIONAL)
+    for status in (
+        in_maintenance(State.STARTED),
+        in_maintenance(State.MIGRATE, maintenance_node="n1", target="n2"),
+        in_maintenance(State.STARTED, maintenance_node="n1", failed_moves=1),
+    ):
+        assert plan(agent, status, HERE, [SID])[0].mode is Mode.MAINTENANCE
