@@ -158,10 +158,18 @@ class Round:
         return found is None or found.off or node in self.confirmed_off
 
     def returns(self, node: str) -> bool:
-        """Return whether a node is a member again and may get resources from the next round on."""
+        """Return whether a node is a member again and may run resources from the next round on."""
         found = self.facts.nodes.get(node)
-        there = found is not None and found.member and found.mode is not Mode.MAINTENANCE
-        return there and self.nodes.get(node) not in (NodeState.ONLINE, NodeState.MAINTENANCE)
+        if found is None or not found.member:
+            return False
+        shuts_down = found.mode is Mode.MAINTENANCE and node not in self.maintenance
+        return not shuts_down and self.nodes.get(node) not in (NodeState.ONLINE, NodeState.MAINTENANCE)
+
+    def up_in_maintenance(self, node: str) -> bool:
+        """Return whether a node is a member that an administrator has put into maintenance."""
+        found = self.facts.nodes.get(node)
+        member = found is not None and found.member
+        return member and node in self.maintenance and self.nodes.get(node) is NodeState.MAINTENANCE
 
     def result(self, status: Status) -> Result | None:
         """Return the result of the present order if its LRM has reported it."""

@@ -212,7 +212,11 @@ def _recovery(round: Round, sid: str, status: Status) -> None:
     if resource.copies is not None and any(map(round.returns, (status.node, *resource.copies))):
         round.wait(sid, Cause.RETURNING, "A node that has newer data is returning.")
         return
-    target = round.board.recover(sid, status)
+    has_own_disks = resource.copies is not None and status.node not in resource.copies
+    if has_own_disks and round.up_in_maintenance(status.node):
+        target: str | None = status.node  # a replica would lose data, so the guest migrates from there
+    else:
+        target = round.board.recover(sid, status)
     if target is None:
         having = round.board.with_disks(sid)
         if having is None or having & round.board.nodes.keys():

@@ -8,7 +8,7 @@ import pytest
 
 from kvorum.ha.admission import Cause, outlook
 from kvorum.ha.manager import decide
-from kvorum.ha.model import ManagerStatus, Node, NodeState, Resource, Result, State, Status, Usage
+from kvorum.ha.model import ManagerStatus, Mode, Node, NodeState, Resource, Result, State, Status, Usage
 from kvorum.ha.placement import Scheduler
 from kvorum.ha.round import Decisions, Facts
 from kvorum.ha.rules import Constraints, NodeAffinity, ResourceAffinity, compile_rules
@@ -53,6 +53,17 @@ def test_a_node_that_is_back_goes_on_with_its_own_disks() -> None:
         status, Facts(nodes, {"vm:1": Resource("vm:1", node="n1", copies={"n2": 1.0})})
     ).takeovers
     assert (found.target, found.point) == ("n1", None)
+
+
+def test_a_guest_keeps_its_latest_data_if_its_node_returns_in_maintenance() -> None:
+    states = {"n1": NodeState.FENCE, "n2": NodeState.ONLINE}
+    status = ManagerStatus({"vm:1": Status(State.FENCE, "n1", seen=True)}, states, frozenset({"n1"}))
+    nodes = {"n1": Node("n1", off=True, mode=Mode.MAINTENANCE), "n2": Node("n2")}
+    facts = Facts(nodes, {"vm:1": Resource("vm:1", node="n1", copies={"n2": 1.0})})
+    first = decide(status, facts)
+    second = decide(first.status, facts)
+    assert [(each.target, each.point) for each in first.takeovers + second.takeovers] == [("n1", None)]
+    assert second.status.resources["vm:1"].target == "n2"
 
 
 def test_guests_with_replicas_wait_for_a_lost_node_that_has_just_restarted() -> None:
