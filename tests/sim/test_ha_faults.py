@@ -24,7 +24,8 @@ from kvorum.ha.fencing import Judge
 from kvorum.ha.heartbeat import Beat, Echoes
 from kvorum.ha.lease import Lease
 from kvorum.ha.liveness import Liveness
-from kvorum.ha.model import Status
+from kvorum.ha.model import NodeState, Status
+from kvorum.ha.orders import MaintenanceOrder
 from kvorum.ha.placement import Board
 from kvorum.ha.power import Power
 from kvorum.ha.round import Round
@@ -166,6 +167,29 @@ def test_a_node_without_quorum_keeps_its_watchdog_while_it_has_a_guest_to_start(
     world.hosts["n3"].running.clear()
     world.run(10)
     assert world.counts["reset"] == 1
+
+
+def test_a_node_in_maintenance_reboots_without_a_reset_and_gets_its_guests_back() -> None:
+    world = calm(THREE)
+    node = world.hosts["n1"]
+    guests = set(node.running)
+    world.orders.append(MaintenanceOrder("n1", on=True))
+    world.run(10)
+    node.begin_reboot()
+    world.run(100)
+    assert (node.running, world.counts["reboot"], world.counts["reset"]) == (set(), 1, 0)
+    world.orders.append(MaintenanceOrder("n1", on=False))
+    world.run(10)
+    assert node.running == guests
+
+
+def test_guests_stay_off_while_the_only_node_left_is_in_maintenance() -> None:
+    world = calm(DEVICE)
+    world.orders.append(MaintenanceOrder("n1", on=True))
+    world.run(10)
+    world.power_off(world.hosts["n2"])
+    world.run(60)
+    assert world.counts["checked"] and not world.hosts["n1"].running
 
 
 def paused_between_the_look_at_the_lease_and_the_feeding(seed: int) -> None:
@@ -378,6 +402,11 @@ def use_the_oldest_replica(patch: Patch) -> None:
     patch.setattr(Board, "recover", oldest)
 
 
+def leave_guests_on_a_node_in_maintenance(patch: Patch) -> None:
+    usable = (NodeState.ONLINE, NodeState.MAINTENANCE)
+    patch.setattr(Round, "online", lambda self, node: self.nodes.get(node) in usable)
+
+
 @dataclass(frozen=True)
 class Mutation:
     mutate: Callable[[Patch], None]
@@ -400,6 +429,7 @@ MUTATIONS = [
     Mutation(disarm_by_what_may_be_rolled_back, DEVICE),
     Mutation(use_a_replica_of_earlier_disks, REPLICAS, first=300),
     Mutation(use_the_oldest_replica, MANY_REPLICAS),
+    Mutation(leave_guests_on_a_node_in_maintenance),
 ]
 
 

@@ -75,11 +75,18 @@ class Disks:
         """Return whether one of the members has the guest's data or a complete replica."""
         return self.places[self.volumes[sid]] in members or any(node in members for node in self.copies(sid))
 
-    def check_choices(self, takeovers: Iterable[Takeover], members: Collection[str]) -> None:
-        """Raise ``Violation`` if a takeover loses more data than necessary."""
+    def check_choices(
+        self, takeovers: Iterable[Takeover], members: frozenset[str], in_maintenance: set[str]
+    ) -> None:
+        """Raise ``Violation`` if a takeover loses more data than necessary.
+
+        A node in maintenance gets no guests, but keeps those whose disks it has.
+        """
         for each in takeovers:
-            found = {**self.copies(each.sid), self.places[self.volumes[each.sid]]: math.inf}
-            newest = max((at for node, at in found.items() if node in members), default=0.0)
+            place = self.places[self.volumes[each.sid]]
+            found = {**self.copies(each.sid), place: math.inf}
+            allowed = members - (in_maintenance - {place} if place == each.source else in_maintenance)
+            newest = max((at for node, at in found.items() if node in allowed), default=0.0)
             if each.point is not None and each.point != newest:
                 self._world.fail(f"{each.sid} goes on from {each.point} on {each.target}, not from {newest}")
 

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from kvorum.ha.ballots import Ballot
 from kvorum.ha.model import Disarm, Move, State
-from kvorum.ha.orders import ArmOrder, ResourceOrder
+from kvorum.ha.orders import ArmOrder, MaintenanceOrder, ResourceOrder
 from kvorum.ha.simulate.host import Host
 from kvorum.ha.simulate.walk import Shape, World
 from kvorum.ha.timing import Timing
@@ -198,6 +198,19 @@ def disarm(world: World, host: Host) -> None:
     _later(world, arm, 5, 60)
 
 
+def maintenance(world: World, host: Host) -> None:
+    """An administrator puts the node into maintenance for a while, and may reboot it meanwhile."""
+
+    def order(*, on: bool) -> None:
+        world.changed = world.now
+        world.orders.append(MaintenanceOrder(host.name, on))
+
+    order(on=True)
+    if world.chance.random() < 0.5:
+        _later(world, host.begin_reboot, 1, 20)
+    _later(world, lambda: order(on=False), 5, 120)
+
+
 def changed_times(world: World, host: Host) -> None:
     """A node starts or stops using short times."""
     host.fast = not (host.fast or world.shape.device)
@@ -222,4 +235,5 @@ FAULTS = (
     migration,
     migration,
     disarm,
+    maintenance,
 )

@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from kvorum.ha import agent as lrm
-from kvorum.ha.agent import Action, Agent, Job
+from kvorum.ha.agent import Action, Agent, Job, Leaving, Policy
 from kvorum.ha.ballots import Ballot
 from kvorum.ha.crm import EMPTY, Shown, Transaction, see, write
 from kvorum.ha.heartbeat import Beat, Incarnation
@@ -119,6 +119,12 @@ class Host:
         self.running.clear()
         self.stop_daemons()
 
+    def begin_reboot(self) -> None:
+        """Begin an orderly reboot. The node goes off when its LRM has nothing left to do."""
+        if self.agent is not None and self.agent.leaving is None:
+            self.agent = lrm.leave(self.agent, Leaving.REBOOT, Policy.CONDITIONAL)
+            self._status, self.world.changed = None, self.world.now
+
     def thaw(self) -> None:
         """Unfreeze the node."""
         self.frozen = False
@@ -180,7 +186,8 @@ class Host:
             expected = {self.name: None} if question.beat else {}
             change = Transaction(record_versions=expected)
             self._send(change, lambda done: self._answered(liveness, question, done))
-            self._act(liveness, agent)
+            if self.power:
+                self._act(liveness, agent)
 
     def _answered(self, liveness: Liveness, question: Question, done: bool) -> None:
         self._asking = False
@@ -197,11 +204,15 @@ class Host:
     def _guard(self, liveness: Liveness, agent: Agent) -> None:
         """Feed the watchdog while the lease holds, and disarm it if the node does not need it."""
         present, status = self.present(), self.files().status
-        needed = lrm.needs_lease(agent, status, present)
+        ends = agent.leaving is not None and lrm.may_end(agent, status, present)
+        needed = not ends and lrm.needs_lease(agent, status, present)
         if not needed and self.armed and not lrm.may_disarm(present, final=status is self._final):
             needed = True
             self._confirm(status)
-        if not needed:
+        if ends and not needed:
+            self.world.say("reboot", node=self.name)
+            self.world.reboot(self)
+        elif not needed:
             self.armed = False
         elif liveness.lease.holds(self.clock()):
             self.feed()
@@ -325,7 +336,10 @@ class Host:
         )
         decisions = decide(files.status, facts)
         if disks is not None and files is self.world.store.files:  # only current decisions can commit
-            disks.check_choices(decisions.takeovers, view.members)
+            states = decisions.status.nodes
+            in_maintenance = {name for name, node in nodes.items() if node.mode is Mode.MAINTENANCE}
+            in_maintenance |= {name for name in states if states[name] is NodeState.MAINTENANCE}
+            disks.check_choices(decisions.takeovers, view.members, in_maintenance)
         self.world.orders.clear()
         self._decided, self._nodes = basis, nodes
         change = write(decisions, nodes, files, liveness.judge)

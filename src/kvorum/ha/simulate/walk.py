@@ -21,7 +21,7 @@ from typing import NoReturn
 from kvorum.ha.ballots import Ballot, Ballots
 from kvorum.ha.crm import Owner, Shown, Transaction
 from kvorum.ha.heartbeat import Beat
-from kvorum.ha.model import Resource
+from kvorum.ha.model import Resource, State
 from kvorum.ha.orders import Order
 from kvorum.ha.rules import Constraints
 from kvorum.ha.simulate.disks import Disks
@@ -313,6 +313,10 @@ class World:
         if self.now - self._unwell[host.name] > RESET_SECONDS:
             raise Violation(self, f"{host.name} is reset without need: {reason}")
         self.say("reset", node=host.name, reason=reason)
+        self.reboot(host)
+
+    def reboot(self, host: Host) -> None:
+        """Switch a node off, and on again a little later."""
         self.power_off(host)
         self._off_since.clear()
         self.at(self.chance.uniform(5, 40), partial(self.power_on, host))
@@ -385,7 +389,10 @@ class World:
     # Guarantees
 
     def check(self) -> None:
-        """Check that every guest that can run is running, if nothing has failed for long enough."""
+        """Check that every guest that can run is running, if nothing has failed for long enough.
+
+        A guest may stay on a node in maintenance only if it can't move.
+        """
         if self.now - self.changed < BOUND_SECONDS:
             return
         members = frozenset[str]()
@@ -400,9 +407,16 @@ class World:
             return  # no quorum, or an absent node does not know the latest votes yet
         self.counts["checked"] += 1
         running = Counter(sid for host in self.hosts.values() for sid in host.running)
+        leaving = {name for name in members if (agent := self.hosts[name].agent) and agent.leaving}
+        in_maintenance = members & self.store.files.status.maintenance
+        targets = members - in_maintenance - leaving
         for sid in self.resources:
             status = self.store.files.status.resources.get(sid)
-            if running[sid] == 0 and self.disks is not None and not self.disks.possible(sid, members):
+            possible = bool(targets) if self.disks is None else self.disks.possible(sid, targets)
+            if status and status.node in in_maintenance and status.state is not State.RECOVERY:
+                if possible and not status.failed_moves:
+                    raise Violation(self, f"{sid} stays on {status.node}, which is in maintenance: {status}")
+            elif running[sid] == 0 and not possible:
                 continue
             if running[sid] == 0 and status and not status.seen and status.node not in members:
                 continue  # its node was lost while HA was disarmed, so the guest may still run there
