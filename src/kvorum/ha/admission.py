@@ -1,7 +1,7 @@
-"""Finds out where the resources of a node go if it fails, and whether there is room for all of them.
+"""Finds out where the resources of a node go if it fails, and whether the other nodes have the capacity.
 
     for found in admission(status, facts):
-        for sid, lack in found.without_room.items():
+        for sid, lack in found.shortages.items():
             print(sid, lack.sentence)           # "vm:100 No other node has enough memory left. …"
 
 It uses the same placement as after a real failure (``placement.Board``).
@@ -26,7 +26,7 @@ _GIB = 1 << 30
 
 
 class Cause(StrEnum):
-    """Why there is no room for a resource."""
+    """Why no other node can take a resource."""
 
     ALONE = "alone"
     """No other node is online and runs HA."""
@@ -40,7 +40,7 @@ class Cause(StrEnum):
 
 
 class Shortage(NamedTuple):
-    """The reason why there is no room for a resource."""
+    """The reason why no other node can take a resource."""
 
     cause: Cause
     sentence: str
@@ -53,13 +53,13 @@ class Outlook:
     node: str
     moves: Mapping[str, str]
     """The new node of each resource of the failed node."""
-    without_room: Mapping[str, Shortage]
-    """The resources for which no node has room."""
+    shortages: Mapping[str, Shortage]
+    """The resources that no other node can take, or only without enough free memory."""
 
 
 def admission(status: ManagerStatus, facts: Facts) -> tuple[Outlook, ...]:
-    """Return the outlook of each node whose failure would leave resources without room."""
-    return tuple(each for each in outlooks(status, facts) if each.without_room)
+    """Return the outlook of each node whose failure would cause a shortage."""
+    return tuple(each for each in outlooks(status, facts) if each.shortages)
 
 
 def outlooks(status: ManagerStatus, facts: Facts) -> tuple[Outlook, ...]:
@@ -92,7 +92,7 @@ def _outlook(
     board: Board, statuses: Mapping[str, Status], facts: Facts, node: str, own: Iterable[str]
 ) -> Outlook:
     board = board.without(node)
-    moves, without_room = {}, {}
+    moves, shortages = {}, {}
     for sid in own:
         resource, status = facts.resources.get(sid), statuses[sid]
         if status.state in _LEFT_ALONE or resource is None or resource.request not in _RECOVERED:
@@ -101,15 +101,15 @@ def _outlook(
         target = board.recover(sid, lost)
         runs = resource.request is Request.STARTED
         if runs and (target is None or not board.fits(sid, target)):
-            without_room[sid] = _lack(board, sid)
+            shortages[sid] = _lack(board, sid)
         if target is not None:
             moves[sid] = target
             board.place(sid, Status(State.STARTED if runs else State.REQUEST_STOP, target))
-    return Outlook(node, moves, without_room)
+    return Outlook(node, moves, shortages)
 
 
 def _lack(board: Board, sid: str) -> Shortage:
-    """Return why there is no room for a resource."""
+    """Return why no other node can take a resource."""
     if not board.nodes:
         return Shortage(Cause.ALONE, "No other node is online and runs HA.")
     having = board.with_disks(sid)

@@ -109,7 +109,7 @@ def _fate(sid: str, node: str, outlook: Outlook | None, now: Situation, quorate:
     if cause:
         return Consequence(vmid, "", cause, _STAYS_OFF[cause].format(node=node))
     target = outlook.moves.get(sid, "") if outlook is not None else ""
-    lack = outlook.without_room.get(sid) if outlook is not None else None
+    lack = outlook.shortages.get(sid) if outlook is not None else None
     if lack is not None:
         return Consequence(vmid, target, lack.cause, lack.sentence)
     return (

@@ -45,7 +45,7 @@ class Facts:
     """The criterion by which nodes are compared (``crs: ha=…`` in datacenter.cfg)."""
     online: frozenset[str] = frozenset()
     lacks: Mapping[str, Shortage] = field(default_factory=dict)
-    """The resources that would find no room if their node failed, each with the reason."""
+    """The resources that no other node could take if their node failed, each with the reason."""
     failovers: Mapping[str, Failover] = field(default_factory=dict)
     """The resources that failed over to a replica and have no complete new replica yet."""
 

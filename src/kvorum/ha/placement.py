@@ -35,7 +35,7 @@ class Prefer(Enum):
     PRESENT = auto()
     """The present node of the resource."""
     BEST = auto()
-    """The node with the most room."""
+    """The node with the lowest load."""
     NEXT = auto()
     """A node where the resource's start has not failed yet."""
 
@@ -270,9 +270,9 @@ class Board:
         may_stay = stays and together.keys() <= {present} and any(present in rank for rank in ranks)
         if may_stay and ranks[0] <= taboo and self._clears(sid, present):
             return present
-        free = self._with_room(sid, ranks, present if stays else "", together, taboo)
-        room = bool(free)
-        if not room:
+        free = self._with_free_memory(sid, ranks, present if stays else "", together, taboo)
+        fits = bool(free)
+        if not fits:
             free = next((set(rank - taboo) for rank in ranks if not rank <= taboo), free)
         if prefer is Prefer.NEXT:
             free -= set(status.failed_nodes)
@@ -282,10 +282,10 @@ class Board:
             return status.maintenance_node
         if stays and present in free:
             return present
-        score = self._score(sid) if room else self._lacking
+        score = self._score(sid) if fits else self._lacking
         return min(free, key=lambda node: (score(node), node), default=None)
 
-    def _with_room(
+    def _with_free_memory(
         self,
         sid: str,
         ranks: tuple[frozenset[str], ...],
@@ -293,9 +293,9 @@ class Board:
         together: Counter[str],
         taboo: frozenset[str],
     ) -> set[str]:
-        """Return the most preferred nodes with room.
+        """Return the most preferred nodes with enough free memory.
 
-        The present node always counts as having room. So do the nodes of resources that must share a node
+        The present node always counts as having enough. So do the nodes of resources that must share a node
         with this one.
         """
         alone = sid not in self._rules.together and self.nodes.keys().isdisjoint(self._places.get(sid, ()))

@@ -53,16 +53,16 @@ class Prospects:
         return self._kept[1]
 
     def lacks(self) -> dict[str, Shortage]:
-        """Return why there would be no room for a resource if its node failed.
+        """Return why no other node could take a resource if its node failed.
 
-        Empty if HA runs on no node. Resources with room are not included.
+        Empty if HA runs on no node. Resources without a shortage are not included.
         """
         if not reports.lrm_reports(self._store):
             return {}
         return {
             sid: Shortage(lack.cause, f"If {each.node} fails, {sid} {_THEN[lack.cause]}. {lack.sentence}")
             for each in self.outlooks()
-            for sid, lack in each.without_room.items()
+            for sid, lack in each.shortages.items()
         }
 
     def situation(self) -> Situation:

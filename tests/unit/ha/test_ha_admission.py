@@ -1,4 +1,4 @@
-"""Tests the check whether the other nodes have room if one fails. It uses the real placement."""
+"""Tests the check whether the other nodes have enough capacity if one fails. It uses the real placement."""
 
 from __future__ import annotations
 
@@ -47,15 +47,15 @@ def cluster(
     return status, facts
 
 
-def test_a_cluster_with_room_for_all_guests_is_fine() -> None:
+def test_a_cluster_with_capacity_for_all_guests_is_fine() -> None:
     status, facts = cluster({"vm:1": ("n1", 6), "vm:2": ("n2", 6), "vm:3": ("n3", 6)})
     assert admission(status, facts) == ()
     assert outlook(status, facts, "n1").moves == {"vm:1": "n2"}
 
 
-def test_guests_without_room_are_named_with_the_reason() -> None:
+def test_guests_that_no_node_can_take_are_named_with_the_reason() -> None:
     status, facts = cluster({"vm:1": ("n1", 10), "vm:2": ("n2", 8), "vm:3": ("n3", 12)})
-    found = {each.node: dict(each.without_room) for each in admission(status, facts)}
+    found = {each.node: dict(each.shortages) for each in admission(status, facts)}
     lack = Shortage(Cause.MEMORY, "No other node has enough memory left. n2 has the most: 8 GiB.")
     assert found["n1"] == {"vm:1": lack}
     assert found.keys() == {"n1", "n2", "n3"}
@@ -70,20 +70,20 @@ def test_guests_without_room_are_named_with_the_reason() -> None:
 )
 def test_a_rule_that_leaves_no_node_is_the_reason(rule: Rule, sentence: str) -> None:
     status, facts = cluster({"vm:1": ("n1", 1), "vm:2": ("n2", 1), "vm:3": ("n3", 1)}, rule)
-    assert sentence in outlook(status, facts, "n1").without_room["vm:1"].sentence
+    assert sentence in outlook(status, facts, "n1").shortages["vm:1"].sentence
 
 
-def test_a_guest_that_is_off_needs_no_room_and_a_disabled_one_stays() -> None:
+def test_a_guest_that_is_off_needs_no_memory_and_a_disabled_one_stays() -> None:
     status, facts = cluster({"vm:1": ("n1", 99), "vm:2": ("n1", 99)})
     requests = {"vm:1": Request.STOPPED, "vm:2": Request.DISABLED}
     resources = {sid: replace(each, request=requests[sid]) for sid, each in facts.resources.items()}
     found = outlook(status, replace(facts, resources=resources), "n1")
-    assert (found.moves.keys(), found.without_room) == ({"vm:1"}, {})
+    assert (found.moves.keys(), found.shortages) == ({"vm:1"}, {})
 
 
 def test_a_guest_that_the_manager_has_not_seen_yet_counts() -> None:
     _, facts = cluster({"vm:1": ("n1", 20)})
-    assert outlook(ManagerStatus(), facts, "n1").without_room.keys() == {"vm:1"}
+    assert outlook(ManagerStatus(), facts, "n1").shortages.keys() == {"vm:1"}
 
 
 @pytest.mark.parametrize("seed", range(60))

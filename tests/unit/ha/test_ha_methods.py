@@ -411,7 +411,7 @@ async def test_current_status_has_the_known_rows(api: Api) -> None:
     assert (await api("GET", "status/manager_status"))["lrm_status"]["n1"]["state"] == "active"
 
 
-async def test_status_names_guests_without_room_and_nodes_without_ha(api: Api) -> None:
+async def test_status_names_guests_without_capacity_and_nodes_without_ha(api: Api) -> None:
     await api("POST", "resources", sid="100")
     await daemons(api.store)
     rows = {row["id"]: row for row in await api("GET", "status/current")}

@@ -11,7 +11,7 @@ from kvorum.ha.agent import Policy
 from kvorum.ha.model import Request, Resource, State, Status
 from kvorum.ha.node_loss import Consequence, OnShutdown, Situation, node_loss
 
-OUTLOOK = Outlook("n1", {"vm:100": "n2", "vm:101": "n3"}, {"vm:101": Shortage(Cause.MEMORY, "No room.")})
+OUTLOOK = Outlook("n1", {"vm:100": "n2", "vm:101": "n3"}, {"vm:101": Shortage(Cause.MEMORY, "No memory.")})
 NOW = Situation(
     {sid: Resource(sid, node="n1") for sid in ("vm:100", "vm:101")},
     {"vm:100": Status(State.STARTED, "n1"), "vm:101": Status(State.STARTED, "n1")},
@@ -26,7 +26,7 @@ def fates(now: Situation, *, quorate: bool = True) -> dict[int, Consequence]:
 def test_each_guest_starts_elsewhere_or_stays_off_with_its_reason() -> None:
     found = fates(NOW)
     assert found[100] == Consequence(100, "n2")
-    assert found[101] == Consequence(101, "n3", "memory", "No room.")
+    assert found[101] == Consequence(101, "n3", "memory", "No memory.")
     assert (found[200].target, found[200].cause) == ("", "unmanaged")
     assert "until n1 is back" in found[200].sentence
 

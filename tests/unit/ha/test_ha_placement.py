@@ -50,7 +50,7 @@ def test_by_load_memory_counts_more_than_processors() -> None:
     assert found.choose("new", LOST, Prefer.BEST) == "n3"
 
 
-def test_a_preferred_node_without_room_is_used_once_it_has_some() -> None:
+def test_a_preferred_node_without_free_memory_is_used_once_it_has_some() -> None:
     rule = NodeAffinity("r", frozenset({"new"}), {"n1": 0})
     full = board({"a": "n1"}, rules=(rule,), sizes={"a": 15})
     here = Status(State.STARTED, "n2")
@@ -68,7 +68,7 @@ def test_a_less_preferred_node_is_taken_where_a_partner_must_be_kept_away_from()
     assert board({"a": "n1"}, rules=rules).choose("new", LOST, Prefer.BEST) == "n2"
 
 
-def test_guests_that_stay_together_go_to_a_node_with_room_for_all() -> None:
+def test_guests_that_stay_together_go_to_a_node_with_memory_for_all() -> None:
     rule = ResourceAffinity("r", frozenset({"new", "b", "c"}), together=True)
     where = {"b": "n9", "c": "n9", "x": "n1", "y": "n2", "z": "n2"}
     found = board(where, rules=(rule,), sizes={"x": 8, "y": 1, "z": 1})
@@ -77,7 +77,7 @@ def test_guests_that_stay_together_go_to_a_node_with_room_for_all() -> None:
     assert found.choose("b", LOST, Prefer.BEST) == "n2"
 
 
-def test_a_resource_that_moves_takes_room_on_both_nodes() -> None:
+def test_a_resource_that_moves_takes_memory_on_both_nodes() -> None:
     found = board({"a": "n1"})
     found.place("a", Status(State.MIGRATE, "n1", target="n2"))
     assert found.choose("new", LOST, Prefer.BEST) == "n3"

@@ -132,7 +132,7 @@ def test_the_outlook_names_a_missing_replica() -> None:
         nodes = {name: Node(name) for name in NODES}
         status = ManagerStatus({"vm:1": Status(State.STARTED, "n1", seen=True)})
         facts = Facts(nodes, {"vm:1": Resource("vm:1", node="n1", copies=copies)})
-        lack = outlook(status, facts, "n1").without_room.get("vm:1")
+        lack = outlook(status, facts, "n1").shortages.get("vm:1")
         return lack.cause if lack is not None else None
 
     assert found({}) is Cause.REPLICA
