@@ -197,7 +197,7 @@ async def test_a_watchdog_that_fires_too_late_protects_no_guest(world: World, mo
         device.timeout = 60.0
         return device
 
-    monkeypatch.setattr("kvorum.ha.daemons.lrm.open_watchdog", slow)
+    monkeypatch.setattr("kvorum.ha.daemons.guard.open_watchdog", slow)
     async with world.running():
         await world.configure("vm: 100\n")
         await until(lambda: "close" in world.device.said)
@@ -218,7 +218,7 @@ async def test_a_node_whose_lease_ended_while_the_lrm_was_paused_is_reset_at_onc
     async with world.running() as lrm:
         await world.configure("vm: 100\n")
         await until(lambda: world.guests.on == {100})
-        watchdog, liveness = lrm._watchdog, lrm._liveness
+        watchdog, liveness = lrm._guard.watchdog, lrm._liveness
         assert watchdog is not None and liveness is not None
         feed = watchdog.feed
 
@@ -254,14 +254,14 @@ async def test_a_node_that_has_waited_long_for_its_lease_is_not_reset(
     async with world.running() as lrm:
         await world.configure("vm: 100\n")
         await until(lambda: lrm._needed)
-        lrm._disk._succeeded -= 2 * disk_check.PATIENCE_S  # as after a long wait for the other nodes
+        lrm._guard.disk._succeeded -= 2 * disk_check.PATIENCE_S  # as after a long wait for the other nodes
         beat = world.store.published(lrm_module.BEAT).get("n1")
         await until(lambda: world.store.published(lrm_module.BEAT).get("n1") != beat)
         beat = world.store.published(lrm_module.BEAT).get("n1")  # the first may be from an earlier second
         await until(lambda: world.store.published(lrm_module.BEAT).get("n1") != beat)
         monkeypatch.undo()
         await until(lambda: world.guests.on == {100} or "feed 0" in world.device.said)
-        assert not lrm._resets
+        assert not lrm._guard.resets
 
 
 async def test_where_the_system_disk_takes_no_write_no_guest_is_started(world: World) -> None:

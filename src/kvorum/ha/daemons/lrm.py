@@ -1,9 +1,9 @@
 """pve-ha-lrm: sends this node's heartbeats, and maintains its lease and its watchdog.
 
 Once a second it sends a heartbeat on every link and through the store. While this node runs resources, it
-feeds the watchdog, but only as long as the lease holds. So the node is reset before its guests start on
-another node. pvedaemon starts and stops the guests, and learns from this process until when it may do so
-(``link``).
+feeds the watchdog (``guard``), but only as long as the lease holds. So the node is reset before its guests
+start on another node. pvedaemon starts and stops the guests, and learns from this process until when it may
+do so (``link``).
 
 If the cluster has no resources, the process sleeps until the store changes.
 """
@@ -30,7 +30,7 @@ from kvorum.ha.config import RESOURCES
 from kvorum.ha.daemons import life, records, wire
 from kvorum.ha.daemons.cluster import Cluster, read_cluster, read_key, wants_short_times
 from kvorum.ha.daemons.datagrams import Datagrams
-from kvorum.ha.daemons.disk_check import DiskCheck
+from kvorum.ha.daemons.guard import Guard
 from kvorum.ha.daemons.leaving import LEAVE_S, why_we_end
 from kvorum.ha.daemons.link import (
     MAX_LINE,
@@ -43,7 +43,7 @@ from kvorum.ha.daemons.link import (
     SeenHeartbeat,
     Subscribe,
 )
-from kvorum.ha.daemons.watchdog import DEVICE, Watchdog, open_watchdog
+from kvorum.ha.daemons.watchdog import DEVICE
 from kvorum.ha.heartbeat import Beat
 from kvorum.ha.jitter import Jitter
 from kvorum.ha.liveness import Liveness
@@ -72,18 +72,11 @@ class Lrm:
     ) -> None:
         self._store, self._paths, self._clock = store, paths, clock
         self._timing = timing or Timing()
-        self._device = watchdog
-        self._watchdog: Watchdog | None = None
-        self._why_none = ""
+        self._guard = Guard(watchdog, paths.state, clock)
         self._jitter = Jitter()
         self._fast = False
         """Whether this node uses a short lease and watchdog time."""
         self._why_slow = ""
-        self._slow_device = ""
-        """Why the watchdog can't fire soon enough for short times."""
-        self._disk = DiskCheck(paths.state, clock)
-        self._resets = False
-        """Whether the node is being reset. The watchdog is then neither fed nor disarmed."""
         self._run = life.begin(paths.state, paths.run)
         self._needed = self._runs = self._run.needed
         self._frozen, self._final, self._version = False, True, 0
@@ -122,10 +115,8 @@ class Lrm:
             for task in self._background.values():
                 task.cancel()
             self._datagrams.close()
-            if self._watchdog is not None:
-                self._watchdog.leave_armed()
-                self._watchdog = None
-            await self._disk.close()
+            self._guard.leave_armed()
+            await self._guard.disk.close()
 
     async def leave(self) -> None:
         """Wait until this node's resources are frozen, and disarm the watchdog.
@@ -138,17 +129,16 @@ class Lrm:
         self._tell()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(LEAVE_S[self._leaving]):
-                while self._watchdog is not None and not self._released:
+                while self._guard.watchdog is not None and not self._released:
                     self._said.clear()
                     await self._said.wait()
-        if self._watchdog is None:
+        if self._guard.watchdog is None:
             return
-        if self._resets or not self._released:
+        if self._guard.resets or not self._released:
             log.error("the watchdog stays armed, because the HA resources of this node are not frozen")
-            self._watchdog.leave_armed()
+            self._guard.leave_armed()
         else:
-            self._watchdog.close()
-        self._watchdog = None
+            self._guard.disarm()
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Serve pvedaemon or pve-ha-crm until the client disconnects. Its last ``Need`` stays in effect."""
@@ -161,7 +151,7 @@ class Lrm:
                     self._frozen, self._final = message.frozen, message.final
                     self._version = message.version
                     self._said.set()
-                    self._guard()
+                    self._protect()
                     self._tell()
                     self._changed.set()
                 elif isinstance(message, Subscribe):
@@ -193,7 +183,7 @@ class Lrm:
         interval = FAST.interval if self._fast else self._timing.interval
         self._jitter.see(self._clock(), liveness.lease.unconfirmed(self._clock()) - interval)
         self._choose_times()
-        armed = self._watchdog.timeout if self._watchdog is not None else None
+        armed = self._guard.watchdog.timeout if self._guard.watchdog is not None else None
         timing = times(self._timing, fast=self._fast, armed=armed)
         beat = liveness.beat(self._clock(), idle=not self._runs, timing=timing)
         data = wire.encode(beat)
@@ -203,7 +193,7 @@ class Lrm:
         for node, published in self._store.published(BEAT).items():
             if node != self._store.node:
                 self._receive(published)
-        self._guard()
+        self._protect()
         self._tell()
         with contextlib.suppress(OSError):  # a full /run only loses the lease for a later run
             life.keep(
@@ -224,7 +214,7 @@ class Lrm:
             self._datagrams.close()
             # Heartbeat numbers restart at 1. Without a new incarnation, the CRMs would drop them as old.
             self._run = life.begin(self._paths.state, self._paths.run)
-        self._guard()
+        self._protect()
         self._tell()
 
     async def _alive(self) -> Liveness:
@@ -287,51 +277,25 @@ class Lrm:
         """Whether this node's guests need no protection."""
         return self._final and (self._frozen or not self._needed)
 
-    def _guard(self) -> None:
+    def _protect(self) -> None:
         """Feed the watchdog while the lease holds, and disarm it if no resource runs here."""
-        if self._resets:
+        if self._guard.resets:
             return
         if self._released:
-            self._disk.rest()
-            if self._watchdog is not None:
-                self._watchdog.close()
-                self._watchdog = None
-                log.info("disarmed the watchdog, because this node runs no HA resource")
+            self._guard.release()
             return
-        lease = self._liveness.lease if self._liveness is not None else None
-        if lease is None or self._ended or not lease.holds(self._clock()):
-            if self._watchdog is None:
-                self._disk.rest()  # the disk is not checked while the node waits for its lease
-            return
-        if self._watchdog is None and not self._needed:
-            return
-        self._disk.look()
-        if self._watchdog is None and not self._arm():
-            return
-        assert self._watchdog is not None
-        if trouble := self._disk.trouble:
-            self._reset_node(trouble)
-            return
-        try:
-            self._watchdog.feed()
-        except OSError as error:
-            log.error("can't reset the watchdog's timer: %s", error)
-            self._watchdog = None
-        if not lease.holds(self._clock()):
-            # The guests may start elsewhere before the watchdog, which was just fed, fires.
-            self._reset_node("The lease ended while this daemon was paused.")
+        lease = self._liveness.lease if self._liveness is not None and not self._ended else None
+        self._guard.protect(lease, needed=self._needed, fast=self._fast)
+        self._needed |= self._guard.resets
 
     def _choose_times(self) -> None:
         """Use short times if they are requested, and network and watchdog allow them."""
         why = "-"
         if wants_short_times(self._store):
-            why = self._slow_device or self._late_vote() or self._jitter.obstacle()
-        if not why and self._watchdog is not None and self._watchdog.timeout > FAST.watchdog:
-            # This has to be done before any heartbeat promises the short time.
-            with contextlib.suppress(OSError):
-                self._watchdog.shorten(round(FAST.watchdog))
-            if self._watchdog.timeout > FAST.watchdog:
-                why = self._slow_device = _fires_late(self._watchdog)
+            why = self._guard.why_slow or self._late_vote() or self._jitter.obstacle()
+        if not why:
+            self._guard.shorten()  # before any heartbeat promises the short time
+            why = self._guard.why_slow
         if self._fast is bool(why):
             self._fast = not why
             log.info("the lease and the watchdog are %s", "short" if self._fast else f"as usual: {why}")
@@ -341,39 +305,6 @@ class Lrm:
         by_device = self._cluster is not None and self._cluster.ballot.device_votes
         return "The watchdog would reset it before the quorum device's vote counts." if by_device else ""
 
-    def _reset_node(self, reason: str) -> None:
-        log.critical("resetting this node: %s", reason)
-        self._resets, self._needed, self._why_none = True, True, "This node is being reset."
-        if self._watchdog is not None:
-            with contextlib.suppress(OSError):
-                self._watchdog.reset()
-
-    def _arm(self) -> bool:
-        longest = self._liveness.lease.watchdog if self._liveness is not None else self._timing.watchdog
-        try:
-            self._watchdog = open_watchdog(self._device, round(longest))
-            if self._watchdog.timeout > longest and self._fast:
-                self._slow_device = _fires_late(self._watchdog)
-                self._watchdog.close()
-                self._watchdog = None
-                return False  # the next heartbeats promise the usual times
-            if self._watchdog.timeout > longest:
-                timeout = self._watchdog.timeout
-                self._watchdog.close()
-                self._watchdog = None
-                raise KvorumError(
-                    f"The watchdog '{self._device}' only resets this node after {timeout:g} s; HA needs "
-                    f"{longest:g} s or less."
-                )
-        except KvorumError as error:
-            if str(error) != self._why_none:
-                log.error("%s", error)
-            self._why_none = str(error)
-            return False
-        self._why_none = ""
-        log.info("armed the watchdog: %s, %g s", self._watchdog.kind, self._watchdog.timeout)
-        return True
-
     # Messages to the other processes
 
     def _tell(self) -> None:
@@ -381,17 +312,17 @@ class Lrm:
         ready = (
             liveness is not None
             and liveness.may_act(self._clock(), version)
-            and self._watchdog is not None
-            and self._disk.works
+            and self._guard.watchdog is not None
+            and self._guard.disk.works
         )
         until = liveness.lease.until if ready and liveness is not None else 0.0
         reason = (
             ""
             if ready
-            else self._why_none
+            else self._guard.trouble
             or (
                 "This node has no lease yet."
-                if self._disk.works
+                if self._guard.disk.works
                 else "The system disk does not complete writes."
             )
         )
@@ -409,7 +340,7 @@ class Lrm:
             version = await self._store.transact((), expected, who="root@pam")
             liveness.answer(question, version)
             self._background.pop("question", None)  # the next question may follow at once
-            self._guard()
+            self._protect()
             self._tell()
 
     def _later(self, name: str, work: Callable[[], Awaitable[object]]) -> None:
@@ -426,10 +357,6 @@ class Lrm:
     async def _watch(self) -> None:
         async for _ in self._store.watch("ha"):
             self._changed.set()
-
-
-def _fires_late(watchdog: Watchdog) -> str:
-    return f"Its watchdog only resets it after {watchdog.timeout:g} s. Short times need {FAST.watchdog:g} s."
 
 
 async def _numeric(host: str) -> str:

@@ -1,0 +1,125 @@
+"""Arms, feeds and disarms the watchdog for pve-ha-lrm, and resets the node if it must not run guests.
+
+guard = Guard("/dev/watchdog", paths.state, time.monotonic)
+guard.protect(lease, needed=True, fast=False)       # again and again, while the node runs resources
+guard.release()                                     # when its guests need no protection any more
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+from collections.abc import Callable
+from pathlib import Path
+
+from kvorum.core.errors import KvorumError
+from kvorum.ha.daemons.disk_check import DiskCheck
+from kvorum.ha.daemons.watchdog import Watchdog, open_watchdog
+from kvorum.ha.lease import Lease
+from kvorum.ha.timing import FAST
+
+log = logging.getLogger(__name__)
+
+
+class Guard:
+    """The watchdog of this node, and the check of its system disk."""
+
+    def __init__(self, device: str, state: Path, clock: Callable[[], float]) -> None:
+        self._device, self._clock = device, clock
+        self.watchdog: Watchdog | None = None
+        """The watchdog, while it is armed."""
+        self.disk = DiskCheck(state, clock)
+        self.resets = False
+        """Whether the node is being reset. The watchdog is then neither fed nor disarmed."""
+        self.trouble = ""
+        """Why the watchdog can't protect guests."""
+        self.why_slow = ""
+        """Why the watchdog can't fire soon enough for short times."""
+
+    def protect(self, lease: Lease | None, *, needed: bool, fast: bool) -> None:
+        """Feed the watchdog while the lease holds. Arm it first if it is ``needed``.
+
+        ``fast`` is whether the node uses short times.
+        """
+        if lease is None or not lease.holds(self._clock()):
+            if self.watchdog is None:
+                self.disk.rest()  # the disk is not checked while the node waits for its lease
+            return
+        if self.watchdog is None and not needed:
+            return
+        self.disk.look()
+        if self.watchdog is None and not self._arm(lease.watchdog, fast=fast):
+            return
+        assert self.watchdog is not None
+        if trouble := self.disk.trouble:
+            self._reset_node(trouble)
+            return
+        try:
+            self.watchdog.feed()
+        except OSError as error:
+            log.error("can't reset the watchdog's timer: %s", error)
+            self.watchdog = None
+        if not lease.holds(self._clock()):
+            # The guests may start elsewhere before the watchdog, which was just fed, fires.
+            self._reset_node("The lease ended while this daemon was paused.")
+
+    def release(self) -> None:
+        """Stop checking the disk, and disarm the watchdog."""
+        self.disk.rest()
+        if self.watchdog is not None:
+            self.disarm()
+            log.info("disarmed the watchdog, because this node runs no HA resource")
+
+    def disarm(self) -> None:
+        """Close the watchdog, so that it doesn't reset the node."""
+        if self.watchdog is not None:
+            self.watchdog.close()
+            self.watchdog = None
+
+    def leave_armed(self) -> None:
+        """Close the watchdog, which resets the node unless another process feeds it in time."""
+        if self.watchdog is not None:
+            self.watchdog.leave_armed()
+            self.watchdog = None
+
+    def shorten(self) -> None:
+        """Give an armed watchdog the short timeout. If it refuses, ``why_slow`` says so."""
+        if self.watchdog is not None and self.watchdog.timeout > FAST.watchdog:
+            with contextlib.suppress(OSError):
+                self.watchdog.shorten(round(FAST.watchdog))
+            if self.watchdog.timeout > FAST.watchdog:
+                self.why_slow = _fires_late(self.watchdog)
+
+    def _reset_node(self, reason: str) -> None:
+        log.critical("resetting this node: %s", reason)
+        self.resets, self.trouble = True, "This node is being reset."
+        if self.watchdog is not None:
+            with contextlib.suppress(OSError):
+                self.watchdog.reset()
+
+    def _arm(self, longest: float, *, fast: bool) -> bool:
+        """Arm the watchdog with a timeout of at most ``longest`` seconds. Return whether that worked."""
+        try:
+            self.watchdog = watchdog = open_watchdog(self._device, round(longest))
+            if watchdog.timeout > longest and fast:
+                self.why_slow = _fires_late(watchdog)
+                self.disarm()
+                return False  # the next heartbeats promise the usual times
+            if watchdog.timeout > longest:
+                self.disarm()
+                raise KvorumError(
+                    f"The watchdog '{self._device}' only resets this node after {watchdog.timeout:g} s; "
+                    f"HA needs {longest:g} s or less."
+                )
+        except KvorumError as error:
+            if str(error) != self.trouble:
+                log.error("%s", error)
+            self.trouble = str(error)
+            return False
+        self.trouble = ""
+        log.info("armed the watchdog: %s, %g s", watchdog.kind, watchdog.timeout)
+        return True
+
+
+def _fires_late(watchdog: Watchdog) -> str:
+    return f"Its watchdog only resets it after {watchdog.timeout:g} s. Short times need {FAST.watchdog:g} s."
