@@ -66,6 +66,47 @@ async def test_a_commit_with_unknown_outcome_is_resolved_before_either_side_runs
     await assert_at_target(world)
 
 
+async def test_cancelling_does_not_undo_a_commit_with_unknown_outcome(world: World) -> None:
+    await begin(world)
+    migration = world.migration()
+    commit, settle = migration._commit, migration._settle
+
+    async def lost() -> None:
+        await commit()
+        raise OutcomeUnknown("the answer was lost")
+
+    async def cancelled() -> None:
+        task.cancel()
+        for _ in range(5):  # lets the cancellation arrive
+            await asyncio.sleep(0)
+        await settle()
+
+    migration._commit, migration._settle = lost, cancelled
+    task = asyncio.create_task(migration.run())
+    with pytest.raises(asyncio.CancelledError):
+        await task
+    assert "resuming the guest on this node" not in world.log.lines
+    await assert_at_target(world)
+
+
+async def test_a_daemon_that_exits_during_the_commit_does_not_resume_the_guest(world: World) -> None:
+    await begin(world)
+    migration = world.migration()
+    commit = migration._commit
+
+    async def exiting() -> None:
+        await commit()
+        raise asyncio.CancelledError  # the event loop cancels all tasks at its end
+
+    migration._commit = exiting
+    with pytest.raises(asyncio.CancelledError):
+        await migration.run()
+    source = world.nodes["n1"].manager
+    assert await source.need_running(100).refresh() == "postmigrate"
+    await recover_source(source, source.need_running(100))
+    assert source.running(100) is None
+
+
 async def test_a_target_whose_qemu_dies_leaves_the_guest_running_at_the_source(world: World) -> None:
     await begin(world)
     migration = world.migration()

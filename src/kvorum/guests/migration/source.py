@@ -3,7 +3,7 @@
 ``target_node`` calls the target, ``memory`` controls QEMU, and ``commit`` moves the configuration.
 
 If the user cancels a migration, it is undone as after a failure. The steps during which the guest is paused
-are not interrupted, though; they take only milliseconds.
+are not interrupted, though. They take only milliseconds, unless the result of the commit is unknown.
 """
 
 from __future__ import annotations
@@ -56,7 +56,9 @@ from kvorum.storage import Storages
 from kvorum.store import Write
 
 RESUME_DEADLINE_S = 10.0
-_WHILE_PAUSED = frozenset({Do.FINISH_DISKS, Do.FINISH_MEMORY, Do.COMMIT, Do.RESUME_TARGET, Do.STOP_SOURCE})
+_WHILE_PAUSED = frozenset(
+    {Do.FINISH_DISKS, Do.FINISH_MEMORY, Do.COMMIT, Do.SETTLE, Do.RESUME_TARGET, Do.STOP_SOURCE}
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,6 +163,8 @@ class Migration:
             except Exception:
                 break
         if task.cancelled():
+            if current in (Do.COMMIT, Do.SETTLE):  # the daemon is exiting; ``recovery`` finds out the result
+                raise asyncio.CancelledError
             return Outcome.FAILED, "cancelled by the user", True
         error = task.exception()
         if error is None:
