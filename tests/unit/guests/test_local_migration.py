@@ -125,6 +125,15 @@ async def test_a_running_guest_takes_its_local_disk_along(world: World) -> None:
     assert "vm-100-disk-1.qcow2" in world.shared.read("nodes/n2/qemu-server/100.conf").text
 
 
+async def test_a_disk_that_is_added_before_the_migration_holds_the_guest_goes_along(world: World) -> None:
+    await create(world)
+    migration, node = world.migration(), world.nodes["n1"]
+    added = await node.storages.get("local").allocate(100, 8 << 20, "qcow2")
+    await node.manager.registry.edit(100, {"scsi1": f"{added},size=8M"}, who="root@pam")
+    await migration.run()
+    assert world.nodes["n2"].manager.registry.config(100).disks["scsi1"].volume != added
+
+
 async def test_local_disks_are_not_copied_unasked(world: World) -> None:
     await begin(world, "local")
     with pytest.raises(MigrationFailed, match="with-local-disks"):

@@ -99,27 +99,27 @@ class Migration:
 
     async def run(self) -> None:
         """Migrate the guest. Raises ``MigrationFailed`` with the reason and the guest's present node."""
-        local = any(not disk.shared for disk in self._request.disks)
-        state = begin(online=self._request.online, local_disks=local)
         cancelled = False
         vmid = self._options.vmid
-        moving = self._outgoing.leaving(self._request)
         commit = config_path(self._options.target, vmid)
-        if local and self._s.copies is not None:
+        if self._s.copies is not None and any(not disk.shared for disk in self._request.disks):
             self._known = await self._s.copies.renew(vmid, self._options.target, self._log)
-        async with (
-            self._manager.exclusive(vmid, f"migrate to {self._options.target}"),
-            self._s.unfinished.operation(
+        async with self._manager.exclusive(vmid, f"migrate to {self._options.target}"):
+            if self._manager.running(vmid) is self._guest:  # otherwise ``check`` refuses
+                self._request = self._outgoing.request(self._guest, self._token)  # it may have changed
+            local = any(not disk.shared for disk in self._request.disks)
+            state = begin(online=self._request.online, local_disks=local)
+            moving = self._outgoing.leaving(self._request)
+            async with self._s.unfinished.operation(
                 vmid, "migration", volumes=moving, commit=commit, log=self._log
-            ) as self._under_way,
-        ):
-            await self._use_copy()
-            while (current := state.current) is not None:
-                outcome, reason, was_cancelled = await self._attempt(state, current)
-                cancelled = cancelled or was_cancelled
-                state = step(state, outcome, reason)
-                if was_cancelled and not (state.backing_out or state.committed):
-                    state = replace(state, reason="cancelled by the user")
+            ) as self._under_way:
+                await self._use_copy()
+                while (current := state.current) is not None:
+                    outcome, reason, was_cancelled = await self._attempt(state, current)
+                    cancelled = cancelled or was_cancelled
+                    state = step(state, outcome, reason)
+                    if was_cancelled and not (state.backing_out or state.committed):
+                        state = replace(state, reason="cancelled by the user")
         if state.committed and not local and self._guest is not None:
             self._forget_key()
             end_soon(self._manager, vmid, self._options.target)
