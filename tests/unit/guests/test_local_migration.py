@@ -134,6 +134,19 @@ async def test_a_disk_that_is_added_before_the_migration_holds_the_guest_goes_al
     assert world.nodes["n2"].manager.registry.config(100).disks["scsi1"].volume != added
 
 
+async def test_the_target_storage_for_local_disks_leaves_shared_disks_where_they_are(world: World) -> None:
+    await create(world)
+    before = world.nodes["n1"].manager.registry.config(100).disks
+    await world.migration(storages={"*": "local"}).run()
+    assert world.nodes["n2"].manager.registry.config(100).disks == before
+
+
+async def test_a_shared_disk_with_snapshots_is_not_copied_to_another_storage(world: World) -> None:
+    await create(world, extra="[old]\nscsi0: shared:100/vm-100-disk-0.qcow2,size=8M\n")
+    with pytest.raises(MigrationFailed, match="remove storage 'shared' from --targetstorage"):
+        await world.migration(storages={"shared": "local"}).run()
+
+
 async def test_local_disks_are_not_copied_unasked(world: World) -> None:
     await begin(world, "local")
     with pytest.raises(MigrationFailed, match="with-local-disks"):

@@ -15,7 +15,7 @@ class MigrationOptions:
     online: bool
     with_local_disks: bool = False
     storages: Mapping[str, str] | None = None
-    """The target's storage for each storage of this node. The key ``*`` is for all others."""
+    """The target's storage for each storage of this node. The key ``*`` is for all other local ones."""
     rate_kib_s: int = 0
     secure: bool = True
     """Whether the memory is encrypted by TLS."""
@@ -23,7 +23,7 @@ class MigrationOptions:
     """The migration network (CIDR); empty to use the target's cluster address."""
     who: str = ""
 
-    def storage(self, here: str) -> str:
-        """Returns the target's storage for the local storage ``here``."""
+    def storage(self, here: str, *, shared: bool = False) -> str:
+        """Returns the target's storage for the storage ``here``."""
         wanted = self.storages or {}
-        return wanted.get(here, wanted.get("*", here))
+        return wanted.get(here, here if shared else wanted.get("*", here))

@@ -54,6 +54,11 @@ class Outgoing:
         if config.template:
             await self._check_nothing_rests_on_it(request)
         kept = [each.volume for each in named(config) if each.snapshot and each.own and self._is_copied(each)]
+        if kept and self._storages.of(kept[0]).capabilities.shared:
+            raise GuestError(
+                f"can't migrate VM {options.vmid}: the snapshots of '{kept[0]}' can't be copied to another "
+                f"storage; delete them, or remove storage '{kept[0].storage}' from --targetstorage"
+            )
         if kept:
             raise GuestError(
                 f"can't migrate VM {options.vmid}: its snapshots lie on this node alone ('{kept[0]}') "
@@ -126,7 +131,7 @@ class Outgoing:
                 DiskRequest(
                     key=key,
                     volid=str(volume),
-                    storage=self._options.storage(volume.storage),
+                    storage=self._target_storage(volume),
                     format=kind.format(volume),
                     size=disk.size_bytes or 0,
                     shared=not self._goes_over(volume, disk),
@@ -134,18 +139,20 @@ class Outgoing:
             )
         return found
 
+    def _target_storage(self, volume: VolumeId) -> str:
+        """Returns the target's storage for a volume."""
+        return self._options.storage(volume.storage, shared=self._storages.of(volume).capabilities.shared)
+
     def _goes_over(self, volume: VolumeId, disk: Disk) -> bool:
         """Returns whether a volume must be copied because the target can't use it. CDs are never copied."""
         capabilities = self._storages.of(volume).capabilities
-        seen = capabilities.shared and self._options.storage(volume.storage) == volume.storage
+        seen = capabilities.shared and self._target_storage(volume) == volume.storage
         return not seen and (not disk.is_cdrom or is_cloudinit(disk))
 
     def _is_copied(self, each: Named) -> bool:
         """Returns whether the target needs a copy of a volume. (A snapshot's volume can't be copied.)"""
         if is_cloudinit(each.disk):
             return False
-        if each.snapshot:
-            return not (each.disk.is_cdrom or self._storages.of(each.volume).capabilities.shared)
         return self._goes_over(each.volume, each.disk)
 
     def leaving(self, request: Request) -> list[VolumeId]:
