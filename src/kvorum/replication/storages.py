@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
+import os
 from collections.abc import Callable
 
 from kvorum.core.ids import VolumeId
@@ -14,6 +16,7 @@ from kvorum.store import Store
 
 LAST_STATE = "last-state-"
 """The prefix of snapshots that keep a disk's last state before its node failed."""
+_READ_ERRORS = (errno.EIO, errno.EACCES, errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.ESTALE)
 
 
 class StorageVolumes(Volumes):
@@ -61,7 +64,9 @@ class StorageVolumes(Volumes):
     async def snapshots(self, volume: str) -> frozenset[str]:
         try:
             return await self._of(volume).snapshots(VolumeId.parse(volume))
-        except (NoVolume, NotADiskImage):
+        except (NoVolume, NotADiskImage) as error:
+            if is_read_error(error):
+                raise
             return frozenset()  # it was reserved, but not made or only half made
 
     async def snapshot(self, volume: str, name: str) -> None:
@@ -85,6 +90,11 @@ class StorageVolumes(Volumes):
 
     def _of(self, volume: str) -> StorageKind:
         return self._storages.of(VolumeId.parse(volume))
+
+
+def is_read_error(error: StorageError) -> bool:
+    """Return whether qemu-img could not read a volume, so that nothing is known about its content."""
+    return str(error).endswith(tuple(map(os.strerror, _READ_ERRORS)))
 
 
 def snapshot_format(kind: StorageKind) -> str:

@@ -299,11 +299,17 @@ async def test_a_volume_is_kept_while_it_is_unknown_whether_it_has_a_last_state(
     async def silent(*_: object) -> bytes:
         raise StorageError("qemu-img info did not answer")
 
+    async def unreadable(*_: object) -> bytes:
+        raise qemu_img.Failed("qemu-img: Could not open 'a': Could not read qcow2 header: Input/output error")
+
     kind, volumes = lost.node.storages.get("local"), StorageVolumes(lost.node.storages, lost.node.store)
     volume = await kind.allocate(100, MIB, "qcow2", "vm-100-replica-0-scsi0-a")
     await kind.snapshot(volume, "last-state-1")
     with monkeypatch.context() as patched, pytest.raises(StorageError, match="did not answer"):
         patched.setattr(qemu_img, "run", silent)
+        await volumes.free(str(volume))
+    with monkeypatch.context() as patched, pytest.raises(StorageError, match="Input/output error"):
+        patched.setattr(qemu_img, "run", unreadable)
         await volumes.free(str(volume))
     assert kind.path(volume).exists()
     kind.path(volume).write_bytes(b"")  # as after a crash during its creation
