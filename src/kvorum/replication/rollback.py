@@ -10,9 +10,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Collection, Mapping
+from pathlib import Path
 
 import msgspec
 
+from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.config.devices import render_size
@@ -34,10 +36,12 @@ LOCK = "rollback"
 class Rollback:
     """Rolls back this node's guests."""
 
-    def __init__(self, manager: GuestManager, storages: Storages, sender: Sender) -> None:
+    def __init__(self, manager: GuestManager, storages: Storages, sender: Sender, folder: Path) -> None:
         self._manager = manager
         self._storages = storages
         self._sender = sender
+        self._folder = folder
+        """Has a file for each guest that was locked for a rollback, but whose disks are not saved yet."""
 
     def check(self, vmid: int) -> GuestConfig:
         """Raise ``KvorumError`` if the guest can't be rolled back now. Changes nothing."""
@@ -60,16 +64,17 @@ class Rollback:
         vmid, registry, purpose = job.vmid, self._manager.registry, f"rollback to restore point {id}"
         async with self._manager.exclusive(vmid, purpose):
             config = self.check(vmid)
-            again = config.lock == LOCK
-            if not again:
+            if config.lock != LOCK:
+                await self._note(vmid, unsaved=True)
                 await registry.edit(vmid, {"lock": LOCK}, who=who)
-        begun, saved = again, ""
+            begun = not await asyncio.to_thread((self._folder / str(vmid)).exists)
         try:
-            if again:  # the first attempt has saved the disks, and the lock has held up all runs since
+            if begun:  # an earlier attempt has saved the disks, and the lock has held up all runs since
                 saved = await self._sender.newest(job)
             else:
                 log.line("saving the present disks as a restore point")
                 saved = (await self._sender.run(job, log, beside=id)).id
+                await self._note(vmid, unsaved=False)
             async with self._manager.exclusive(vmid, purpose):
                 async with self._shown(job, id) as theirs, self._own(config, theirs, log) as ours:
                     extents = {key: await self._wanted(job, ours[key], theirs[key]) for key in ours}
@@ -98,6 +103,19 @@ class Rollback:
             log.warn(
                 f"the newest restore point has the disks from before the rollback until the next run: {error}"
             )
+
+    async def _note(self, vmid: int, *, unsaved: bool) -> None:
+        """Record whether a guest's disks still have to be saved. Raises ``ReplicationError``."""
+        path = self._folder / str(vmid)
+        try:
+            if unsaved:
+                await asyncio.to_thread(durable.write, path, b"")
+            else:
+                await asyncio.to_thread(durable.remove, path)
+        except OSError as error:
+            raise ReplicationError(
+                f"can't record the rollback of VM {vmid} in '{path}': {error.strerror}; check this disk"
+            ) from error
 
     @contextlib.asynccontextmanager
     async def _shown(self, job: Job, id: str) -> AsyncIterator[Mapping[str, PointDisk]]:

@@ -21,6 +21,7 @@ from kvorum.replication.failover_disks import Failovers
 from kvorum.replication.last_state import LastStates
 from kvorum.replication.replicas import Replicas
 from kvorum.replication.requirements import Requirements
+from kvorum.replication.rollback import Rollback
 from kvorum.replication.runner import Runner
 from kvorum.replication.source import Sender
 from kvorum.replication.storages import StorageVolumes
@@ -51,6 +52,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
         return
     sender = Sender(manager, storages, points, peers, folder)
     runner = Runner(store, sender, receiver, points)
+    services.add(Rollback, Rollback(manager, storages, sender, paths.state / "unsaved-rollbacks"))
     services.add(Sender, sender)
     copies = ReplicaCopies(manager, storages, points, sender, receiver, runner.run)
     runner.arrived = copies.arrived

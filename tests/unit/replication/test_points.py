@@ -74,7 +74,7 @@ async def replication(tmp_path: Path) -> AsyncIterator[Replication]:
 
 def rollback(replication: Replication) -> Rollback:
     source = replication.source
-    return Rollback(source.manager, source.storages, replication.sender)
+    return Rollback(source.manager, source.storages, replication.sender, source.paths.state / "rollbacks")
 
 
 async def go_back(replication: Replication, id: str) -> None:
@@ -232,3 +232,20 @@ async def test_a_repeated_rollback_keeps_the_state_before_it(
     _, saved = replication.replica().points
     await go_back(replication, first.id)
     assert saved in replication.replica().points
+
+
+async def test_a_rollback_that_is_repeated_after_a_crash_before_its_saving_run_saves_the_disks(
+    replication: Replication, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def dying(*_: object, **__: object) -> None:
+        patched.setattr(registry, "edit", dying)  # a dead daemon removes no lock
+        raise SystemError("the daemon has died")
+
+    registry = replication.source.manager.registry
+    first = await replication.run()
+    with monkeypatch.context() as patched, pytest.raises(SystemError):
+        patched.setattr(replication.sender, "run", dying)
+        await go_back(replication, first.id)
+    assert registry.lock(100) == "rollback"
+    await go_back(replication, first.id)
+    assert len(replication.replica().points) == 3, "the first, the saved disks, and the restored disks"

@@ -29,7 +29,6 @@ from kvorum.replication.jobs import Job, jobs
 from kvorum.replication.methods.jobs import JobId, ReplicationId, Row, one
 from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.rollback import Rollback
-from kvorum.replication.source import Sender
 from kvorum.replication.target import Receiver
 from kvorum.storage import Storages
 
@@ -84,7 +83,7 @@ async def roll_back(ctx: Context, p: RollbackParameters) -> Work:
     path = f"/vms/{job.vmid}"
     if not (ctx.allowed(path, "VM.Snapshot") or ctx.allowed(path, "VM.Snapshot.Rollback")):
         raise PermissionDenied(f"Permission check failed ({path}, VM.Snapshot|VM.Snapshot.Rollback)")
-    rollback = Rollback(ctx.service(GuestManager), ctx.service(Storages), ctx.service(Sender))
+    rollback = ctx.service(Rollback)
     rollback.check(job.vmid)
     if p.point not in {row["point"] for row in await points(ctx, ReplicationId(id=p.id))}:
         raise ParameterError(
