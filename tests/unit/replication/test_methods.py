@@ -12,7 +12,7 @@ import pytest
 
 from kvorum.access import AccessAuthority
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
-from kvorum.core.features import RECORD
+from kvorum.core.features import RECORD, Advertised, NodeVersion, NodeVersions, own
 from kvorum.core.paths import Paths
 from kvorum.interface import Context, Identity, NoParameters, Services
 from kvorum.notifications import Event
@@ -78,6 +78,17 @@ async def test_a_job_is_added_changed_and_removed(ctx: Context) -> None:
     assert "remove_job full" in text(ctx)
     await jobs.delete(ctx, DeleteParameters(id="100-0", force=True))
     assert text(ctx) == ""
+
+
+async def test_a_new_job_waits_for_the_version_of_a_node_that_has_just_joined(
+    ctx: Context, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    reports = iter([Advertised(), own("0.2.0")])
+    monkeypatch.setattr(
+        jobs, "node_versions", lambda store: NodeVersions([NodeVersion("n2", True, next(reports))])
+    )
+    await jobs.create(ctx, CreateParameters(id="100-0", target="n2"))
+    assert "local: 100-0" in text(ctx)
 
 
 @pytest.mark.parametrize(
