@@ -126,6 +126,13 @@ def test_a_rollback_restores_the_settings_and_loses_no_volume() -> None:
     assert section(after, "one") == section(config(), "one")
 
 
+@pytest.mark.parametrize(("then", "now"), [("", "1"), ("0", "1"), ("1", "0"), ("1", "")])
+def test_a_rollback_keeps_the_present_protection(then: str, now: str) -> None:
+    present, former = (f"protection: {value}\n" if value else "" for value in (now, then))
+    after = tree.rolled_back(config(f"{present}\n[one]\n{former}snaptime: 1000\n"), "one", "")
+    assert after.text("protection") == now
+
+
 def test_a_rollback_gives_the_guest_a_new_generation_id() -> None:
     new = "22222222-2222-2222-2222-222222222222"
     assert tree.rolled_back(config(), "two", new).text("vmgenid") == new

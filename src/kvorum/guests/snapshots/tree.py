@@ -205,7 +205,9 @@ def unlocked(config: GuestConfig) -> GuestConfig:
 
 
 def rolled_back(config: GuestConfig, name: str, generation: str) -> GuestConfig:
-    """Restore the settings of a snapshot. Notes and unused volumes stay. Newer volumes become ``unused``.
+    """Restore the settings of a snapshot. Newer volumes become ``unused``.
+
+    The notes, the unused volumes and ``protection`` stay as they are.
 
     ``generation`` is the new value of ``vmgenid``, if the guest has one. It tells the guest that it was
     rolled back. Raises ``GuestConfigError`` if the section has errors.
@@ -215,12 +217,12 @@ def rolled_back(config: GuestConfig, name: str, generation: str) -> GuestConfig:
         raise GuestConfigError(
             f"VM {config.vmid} can't be rolled back to '{name}': {wrong}; correct it in the file"
         )
-    settings = {k: v for k, v in found.settings.items() if k not in _LEFT_OUT}
+    settings = {k: v for k, v in found.settings.items() if k not in _LEFT_OUT | {"protection"}}
     if len(settings.get("vmgenid", "")) > 1:
         settings["vmgenid"] = generation
     settings["parent"] = name
     kept = dict(config.unused)
-    going = frozenset(config.settings) - frozenset(settings) - frozenset(kept)
+    going = frozenset(config.settings) - frozenset(settings) - frozenset(kept) - {"protection"}
     section = {key: value for key, value in found.settings.items() if key != "snapstate"}
     after = _with(config, name, section, found.description).with_pending(Pending()).edit(settings, going)
     there = {disk.file for disk in after.disks.values()}
