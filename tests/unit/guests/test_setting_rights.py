@@ -199,3 +199,11 @@ async def test_a_card_that_is_there_is_changed_without_a_right_on_its_bridge(ten
         pytest.fail(str(error))
     except KvorumError:
         pass
+
+
+async def test_unlinking_a_cd_drive_needs_the_right_to_change_cds(tenants: Tenants) -> None:
+    await tenants.store.write("nodes/n1/qemu-server/100.conf", "ide2: none,media=cdrom\n")
+    with pytest.raises(PermissionDenied, match=re.escape(DISC)):
+        await tenants.call(f"PUT {_VM}/unlink", OWNER - {(f"/vms/{MINE}", DISC)}, idlist="ide2")
+    await tenants.call(f"PUT {_VM}/unlink", OWNER, idlist="ide2")
+    assert "ide2" not in tenants.settings(MINE)

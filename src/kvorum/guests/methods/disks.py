@@ -18,6 +18,7 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.configuration import changes_of
 from kvorum.guests.methods.parameters import GuestPath, SkipLock, words
 from kvorum.guests.methods.rate import rate_kib_s
+from kvorum.guests.methods.setting_rights import check_change
 from kvorum.guests.methods.volume_rights import check_resized
 from kvorum.guests.replicated import guest_replication
 from kvorum.guests.volumes.unfinished import Unfinished
@@ -218,6 +219,7 @@ async def unlink(ctx: Context, p: UnlinkParameters) -> None:
     keys = frozenset(words(p.idlist))
     if wrong := sorted(key for key in keys if not is_disk_key(key) and not key.startswith("unused")):
         raise ParameterError({"idlist": f"'{wrong[0]}' is not a disk; write keys such as scsi1, unused0"})
+    check_change(ctx, {}, keys, ctx.service(GuestManager).registry.config(p.vmid))
     await changes_of(ctx).make(p.vmid, ConfigChange({}, keys, destroy=p.force), who=ctx.identity.name)
 
 
