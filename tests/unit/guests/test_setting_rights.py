@@ -207,3 +207,18 @@ async def test_unlinking_a_cd_drive_needs_the_right_to_change_cds(tenants: Tenan
         await tenants.call(f"PUT {_VM}/unlink", OWNER - {(f"/vms/{MINE}", DISC)}, idlist="ide2")
     await tenants.call(f"PUT {_VM}/unlink", OWNER, idlist="ide2")
     assert "ide2" not in tenants.settings(MINE)
+
+
+@pytest.mark.parametrize(
+    "line", ["args: -S", "hookscript: local:snippets/a", "usb0: host=1-2", "ide2: /srv/a.iso,media=cdrom"]
+)
+async def test_only_root_clones_root_only_settings(tenants: Tenants, line: str) -> None:
+    text = f"serial0: socket\nusb1: spice\n\n[one]\n{line}\n"
+    await tenants.store.write("nodes/n1/qemu-server/100.conf", text)
+    await tenants.call(f"POST {_VM}/clone", OWNER, newid=101)
+    refusal = f"only root can clone VM 100, because it has '{line.partition(':')[0]}'"
+    with pytest.raises(PermissionDenied, match=refusal):
+        await tenants.call(f"POST {_VM}/clone", OWNER, newid=101, snapname="one")
+    await tenants.store.write("nodes/n1/qemu-server/100.conf", f"{line}\n")
+    with pytest.raises(PermissionDenied, match=refusal):
+        await tenants.call(f"POST {_VM}/clone", OWNER, newid=101)

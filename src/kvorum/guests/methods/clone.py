@@ -18,7 +18,7 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.cluster_options import mac_prefix
 from kvorum.guests.methods.parameters import GuestPath
 from kvorum.guests.methods.rate import rate_kib_s
-from kvorum.guests.methods.setting_rights import check_cards
+from kvorum.guests.methods.setting_rights import check_cloned
 from kvorum.guests.methods.volume_rights import check_copied
 from kvorum.guests.preconditions import check_volumes
 from kvorum.guests.snapshots import tree
@@ -122,7 +122,7 @@ async def clone(ctx: Context, p: CloneParameters) -> Work:
     clones, who = ctx.service(Clones), ctx.identity.name
     config, copies = clones.check(clone_options)
     original = plan.original(config, clone_options.snapshot)
-    check_cards(ctx, original, {})
+    check_cloned(ctx, p.vmid, original)
     check_copied(ctx, config, original)
     touched = [kind.id for copy in copies for kind in (copy.source, copy.target)]
     clone_options = replace(clone_options, rate_kib_s=rate_kib_s(ctx, "clone", p.bwlimit, touched))

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 
 from kvorum.core.errors import PermissionDenied
 from kvorum.guests.config import Disk, GuestConfig, Nic, cloud
-from kvorum.guests.config.drives import content, is_cloudinit, is_disk_key
+from kvorum.guests.config.drives import content, is_cloudinit, is_disk_key, readable
 from kvorum.guests.config.hardware import Usb
 from kvorum.interface import Context
 
@@ -87,6 +87,18 @@ def check_given(ctx: Context, settings: Mapping[str, str], present: GuestConfig 
     check_cards(ctx, settings, had)
 
 
+def check_cloned(ctx: Context, vmid: int, settings: Mapping[str, str]) -> None:
+    """Check that the caller may give a clone these settings of its original. Raises ``PermissionDenied``."""
+    paths = {key for key, disk in readable(settings).items() if disk.file.startswith("/")}
+    for key, value in sorted(settings.items()):
+        if not is_root(ctx) and (key in paths or _root_only(key, value)):
+            raise PermissionDenied(
+                f"only root can clone VM {vmid}, because it has '{key}'; ask root to clone it or to remove "
+                "that setting"
+            )
+    check_cards(ctx, settings, {})
+
+
 def check_cards(ctx: Context, settings: Mapping[str, str], had: Mapping[str, str]) -> None:
     """Check that the caller may use the bridge and VLANs of each new or reconnected network card.
 
@@ -113,9 +125,13 @@ def _is_disc(value: str) -> bool:
 
 def _check_node(ctx: Context, key: str, value: str) -> None:
     """Raise ``PermissionDenied`` if only root may set or remove a value."""
-    if is_root(ctx) or (_family(key) not in _ROOT_ONLY and not _of_node(key, value)):
+    if is_root(ctx) or not _root_only(key, value):
         return
     raise PermissionDenied(f"only root can change '{key}'" + (f" where it is '{value}'" if value else ""))
+
+
+def _root_only(key: str, value: str) -> bool:
+    return _family(key) in _ROOT_ONLY or _of_node(key, value)
 
 
 def _of_node(key: str, value: str) -> bool:
