@@ -13,6 +13,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Literal
 
+from kvorum.core.errors import Conflict
 from kvorum.interface import Context, Work
 
 
@@ -49,6 +50,14 @@ class HighAvailability:
 
     def check_destroy(self, vmid: int, *, purge: bool) -> None:
         """Raise ``KvorumError`` if HA manages the guest, unless ``purge`` removes it from HA."""
+
+    def check_template(self, vmid: int) -> None:
+        """Raise ``Conflict`` if HA manages the guest, because HA could not start it as a template."""
+        if self.status(vmid)["managed"]:
+            raise Conflict(
+                f"VM {vmid} is managed by HA, so it can't become a template; remove it from HA first "
+                f"(ha-manager remove vm:{vmid})"
+            )
 
     async def forget(self, vmid: int, who: str) -> None:
         """Remove a destroyed guest from HA."""

@@ -3,21 +3,27 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Literal
 
 import pytest
+from command_lines import FACTS
+from guests_world import Node
 from stand_ins import Everything, Lines
 
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.guests import GuestManager, config_path
+from kvorum.guests.clone.template import Templates
 from kvorum.guests.high_availability import HighAvailability, Wanted
-from kvorum.guests.methods import status
+from kvorum.guests.methods import clone, configuration, status
 from kvorum.guests.methods.parameters import GuestPath
+from kvorum.guests.methods.settings import ConfigParameters
 from kvorum.guests.qemu.host_resources import PlainHostResources
 from kvorum.ha.managed import ManagedGuests
 from kvorum.ha.reports import CRM, CrmReport, encode
 from kvorum.interface import Context, Identity, Services
+from kvorum.storage import Storages
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 
@@ -127,3 +133,24 @@ async def test_the_methods_ask_ha_first(store: MemoryStore, managed: bool) -> No
     assert work.type == ("hastart" if managed else "qmstart")
     row = await status.current(ctx, GuestPath(node="n1", vmid=100))
     assert row["ha"] == ({"managed": 1, "state": "queued"} if managed else {"managed": 0})
+
+
+def context(node: Node) -> Context:
+    services = Services()
+    services.add(HighAvailability, ManagedGuests(node.store))
+    services.add(GuestManager, node.manager)
+    services.add(Storages, node.storages)
+    services.add(Templates, Templates(node.manager, node.storages))
+    return Context(node.store, services, Identity("root@pam"), Everything())
+
+
+async def test_a_managed_guest_does_not_become_a_template(store: MemoryStore, tmp_path: Path) -> None:
+    ctx = context(Node("n1", tmp_path, store, FACTS))
+    whole = clone.TemplateParameters(node="n1", vmid=100)
+    with pytest.raises(Conflict, match="ha-manager remove vm:100"):
+        await clone.template(ctx, whole)
+    flag = ConfigParameters.model_validate({"node": "n1", "vmid": 100, "template": "1"})
+    with pytest.raises(Conflict, match="ha-manager remove vm:100"):
+        await configuration.update_task(ctx, flag)
+    await store.write("ha/resources.cfg", "")
+    assert (await clone.template(ctx, whole)).type == "qmtemplate"

@@ -307,6 +307,8 @@ def _options(ctx: Context, p: ConfigBase) -> ConfigChange:
     present = ctx.service(GuestManager).registry.config(p.vmid)
     check_change(ctx, settings, delete | revert, present)
     check_drive_rights(ctx, p.vmid, settings, present)
+    if settings.get("template") == "1":
+        high_availability(ctx).check_template(p.vmid)
     files = {disk.file for disk in present.disks.values() if disk.flag("replicate", True)}
     new = {k: v for k, v in settings.items() if is_disk_key(k) and Disk.parse(v).file not in files}
     guest_replication(ctx).check_drives(p.vmid, new)
