@@ -6,6 +6,7 @@ import json
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Literal
+from unittest.mock import AsyncMock
 
 import pytest
 from command_lines import FACTS
@@ -16,10 +17,11 @@ from kvorum.core.errors import Conflict, KvorumError
 from kvorum.guests import GuestManager, config_path
 from kvorum.guests.clone.template import Templates
 from kvorum.guests.high_availability import HighAvailability, Wanted
-from kvorum.guests.methods import clone, configuration, status
+from kvorum.guests.methods import clone, configuration, snapshots, status
 from kvorum.guests.methods.parameters import GuestPath
 from kvorum.guests.methods.settings import ConfigParameters
 from kvorum.guests.qemu.host_resources import PlainHostResources
+from kvorum.guests.snapshots.snapshots import Snapshots
 from kvorum.ha.managed import ManagedGuests
 from kvorum.ha.reports import CRM, CrmReport, encode
 from kvorum.interface import Context, Identity, Services
@@ -135,17 +137,18 @@ async def test_the_methods_ask_ha_first(store: MemoryStore, managed: bool) -> No
     assert row["ha"] == ({"managed": 1, "state": "queued"} if managed else {"managed": 0})
 
 
-def context(node: Node) -> Context:
+def context(store: MemoryStore, node: Node) -> Context:
     services = Services()
-    services.add(HighAvailability, ManagedGuests(node.store))
+    services.add(HighAvailability, ManagedGuests(store))
     services.add(GuestManager, node.manager)
     services.add(Storages, node.storages)
+    services.add(Snapshots, node.snapshots)
     services.add(Templates, Templates(node.manager, node.storages))
     return Context(node.store, services, Identity("root@pam"), Everything())
 
 
 async def test_a_managed_guest_does_not_become_a_template(store: MemoryStore, tmp_path: Path) -> None:
-    ctx = context(Node("n1", tmp_path, store, FACTS))
+    ctx = context(store, Node("n1", tmp_path, store, FACTS))
     whole = clone.TemplateParameters(node="n1", vmid=100)
     with pytest.raises(Conflict, match="ha-manager remove vm:100"):
         await clone.template(ctx, whole)
@@ -154,3 +157,34 @@ async def test_a_managed_guest_does_not_become_a_template(store: MemoryStore, tm
         await configuration.update_task(ctx, flag)
     await store.write("ha/resources.cfg", "")
     assert (await clone.template(ctx, whole)).type == "qmtemplate"
+
+
+@pytest.mark.parametrize("managed", [True, False])
+async def test_the_start_after_a_rollback_is_left_to_ha(
+    store: MemoryStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, managed: bool
+) -> None:
+    await store.write(config_path("n1", 100), "name: web\n\n[one]\nname: old\n")
+    if not managed:
+        await store.write("ha/resources.cfg", "")
+    node, start = Node("n1", tmp_path, store, FACTS), AsyncMock()
+    monkeypatch.setattr(node.manager, "start", start)
+    wanted = snapshots.RollbackParameters(node="n1", vmid=100, snapname="one", start=True)
+    await (await snapshots.rollback(context(store, node), wanted)).run(Lines())
+    assert node.manager.registry.config(100).text("name") == "old"
+    assert start.called is not managed
+    assert ("state started" in text(store, "ha/resources.cfg")) is managed
+
+
+async def test_a_rollback_with_memory_does_not_start_a_managed_guest(
+    store: MemoryStore, tmp_path: Path
+) -> None:
+    await store.write("storage.cfg", f"dir: local\n\tpath {tmp_path}/vz\n\tcontent images\n")
+    await store.write(config_path("n1", 100), "name: web\n\n[one]\nvmstate: local:100/vm-100-state-one.raw\n")
+    (tmp_path / "vz/images/100").mkdir(parents=True)
+    (tmp_path / "vz/images/100/vm-100-state-one.raw").write_bytes(bytes(512))
+    ctx = context(store, Node("n1", tmp_path, store, FACTS))
+    wanted = snapshots.RollbackParameters(node="n1", vmid=100, snapname="one")
+    with pytest.raises(Conflict, match="qm start 100"):
+        await snapshots.rollback(ctx, wanted)
+    await store.write("ha/resources.cfg", "vm: 100\n\tstate ignored\n")
+    assert (await snapshots.rollback(ctx, wanted)).type == "qmrollback"

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from pydantic import Field
 
+from kvorum.core.errors import Conflict
 from kvorum.guests.config import reading
+from kvorum.guests.high_availability import Wanted, high_availability
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.configuration import shown_settings
 from kvorum.guests.methods.parameters import GuestPath
@@ -112,10 +114,22 @@ async def delete(ctx: Context, p: DeleteParameters) -> Work:
 async def rollback(ctx: Context, p: RollbackParameters) -> Work:
     """Rollback VM state to specified snapshot."""
     snapshots, who = ctx.service(Snapshots), ctx.identity.name
-    await snapshots.check_rollback(p.vmid, p.snapname)
+    manager, ha, start = ctx.service(GuestManager), high_availability(ctx), Wanted("start", p.vmid, who)
+    _, found = await snapshots.check_rollback(p.vmid, p.snapname)
+    if found.wakes and manager.running(p.vmid) is None and ha.work(start) is not None:
+        raise Conflict(
+            f"snapshot '{p.snapname}' includes memory, so a rollback would start VM {p.vmid}, which HA "
+            f"manages; start it first (qm start {p.vmid}), or set its HA state to 'ignored'"
+        )
 
     async def run(log: TaskLog) -> None:
-        await snapshots.roll_back(p.vmid, p.snapname, start=p.start, who=who, log=log)
+        await snapshots.roll_back(p.vmid, p.snapname, who=who, log=log)
+        if not p.start or found.wakes:
+            return
+        if (request := ha.work(start)) is not None:
+            await request.run(log)
+        else:
+            await manager.start(p.vmid, say=log.line)
 
     return Work("qmrollback", str(p.vmid), run)
 

@@ -158,10 +158,10 @@ class Snapshots(Settler):
             await self._storages.of(found.memory).size(found.memory)
         return config, found
 
-    async def roll_back(self, vmid: int, name: str, *, start: bool = False, who: str, log: TaskLog) -> None:
+    async def roll_back(self, vmid: int, name: str, *, who: str, log: TaskLog) -> None:
         """Roll back a guest. If it is running, it is stopped first.
 
-        Afterwards the guest runs if the snapshot has memory or if ``start`` is set. Raises ``KvorumError``.
+        Afterwards the guest runs only if it continues with the snapshot's memory. Raises ``KvorumError``.
         Once the rollback is recorded in the configuration, it is always completed, if necessary later.
         """
         async with self._manager.exclusive(vmid, f"rollback to '{name}'"):
@@ -178,16 +178,13 @@ class Snapshots(Settler):
                     "the node tries again every minute"
                 )
             log.line(f"VM {vmid} is rolled back to '{name}'")
-            wakes = found.memory is not None and not found.left_out
-            if found.memory is not None and wakes:
+            if found.memory is not None and found.wakes:
                 await self._wake(now, found, found.memory, log)
             for key in found.left_out if found.memory is not None else ():
                 log.warn(
                     f"VM {vmid} continues without its memory: {key} does not belong to "
                     "the VM and was not rolled back"
                 )
-        if start and not wakes:
-            await self._manager.start(vmid, say=log.line)
 
     async def _go_back(self, config: GuestConfig, found: Snapshot, log: TaskLog) -> None:
         """Carry out a recorded rollback: stop the guest, roll back its disks, and write the configuration."""

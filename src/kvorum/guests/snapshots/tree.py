@@ -85,6 +85,11 @@ class Snapshot:
             return None
 
     @property
+    def wakes(self) -> bool:
+        """Whether a rollback resumes the guest: the snapshot has memory, and includes all drives."""
+        return self.memory is not None and not self.left_out
+
+    @property
     def disks(self) -> dict[str, Disk]:
         """The drives that belong to the snapshot, by key: the guest's own, and only writable ones."""
         return _disks(self.vmid, self.settings, foreign=False)
