@@ -209,11 +209,9 @@ async def test_unlinking_a_cd_drive_needs_the_right_to_change_cds(tenants: Tenan
     assert "ide2" not in tenants.settings(MINE)
 
 
-@pytest.mark.parametrize(
-    "line", ["args: -S", "hookscript: local:snippets/a", "usb0: host=1-2", "ide2: /srv/a.iso,media=cdrom"]
-)
+@pytest.mark.parametrize("line", ["args: -S", "usb0: host=1-2", "ide2: /srv/a.iso,media=cdrom"])
 async def test_only_root_clones_root_only_settings(tenants: Tenants, line: str) -> None:
-    text = f"serial0: socket\nusb1: spice\n\n[one]\n{line}\n"
+    text = f"hookscript: local:snippets/a\nserial0: socket\nusb1: spice\n\n[one]\n{line}\n"
     await tenants.store.write("nodes/n1/qemu-server/100.conf", text)
     await tenants.call(f"POST {_VM}/clone", OWNER, newid=101)
     refusal = f"only root can clone VM 100, because it has '{line.partition(':')[0]}'"

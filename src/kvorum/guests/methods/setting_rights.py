@@ -88,10 +88,13 @@ def check_given(ctx: Context, settings: Mapping[str, str], present: GuestConfig 
 
 
 def check_cloned(ctx: Context, vmid: int, settings: Mapping[str, str]) -> None:
-    """Check that the caller may give a clone these settings of its original. Raises ``PermissionDenied``."""
+    """Check that the caller may give a clone these settings of its original. Raises ``PermissionDenied``.
+
+    A hook script is cloned for anybody: root chose it, and it gives the clone no access to the node.
+    """
     paths = {key for key, disk in readable(settings).items() if disk.file.startswith("/")}
     for key, value in sorted(settings.items()):
-        if not is_root(ctx) and (key in paths or _root_only(key, value)):
+        if key != "hookscript" and not is_root(ctx) and (key in paths or _root_only(key, value)):
             raise PermissionDenied(
                 f"only root can clone VM {vmid}, because it has '{key}'; ask root to clone it or to remove "
                 "that setting"
