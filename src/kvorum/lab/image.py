@@ -26,6 +26,9 @@ KEPT = 4
 """The number of images that stay in the cache."""
 LAYOUT = 1
 """A part of the cache key. Increase it when this module builds a different image from the same inputs."""
+SUITE = "bookworm"
+"""Debian 12. Under emulation, its cloud kernel boots in half the time of Debian 13's, mostly because it is
+compressed with LZ4 instead of Zstandard."""
 GUEST_FILES = Path(__file__).with_name("guest")
 INGREDIENTS = ("init", "shutdown", "syslinux.cfg", "pulse.c")
 PACKAGES = (
@@ -48,7 +51,7 @@ UNUSED = (
 )
 """Dependencies that only an installed system needs. They are not unpacked."""
 MODULES = (
-    "virtio_blk", "virtio_scsi", "sd_mod", "ata_piix", "ahci",
+    "virtio_pci", "virtio_console", "virtio_blk", "virtio_scsi", "sd_mod", "ata_piix", "ahci",
     "virtio_net", "virtio_rng", "virtio_balloon", "evdev", "button",
 )  # fmt: skip
 COMPILE_TIMEOUT_S = 120.0
@@ -94,10 +97,10 @@ def _newest() -> Path | None:
 
 def _own_key() -> str:
     """Returns a hash of everything that this repository adds to the image."""
-    digest = hashlib.sha256(json.dumps([LAYOUT, PACKAGES, UNUSED, MODULES]).encode())
+    digest = hashlib.sha256(json.dumps([LAYOUT, SUITE, PACKAGES, UNUSED, MODULES]).encode())
     for name in INGREDIENTS:
         digest.update((GUEST_FILES / name).read_bytes())
-    for module in ("disk.py", "initramfs.py", "ring.py", "tools.py"):
+    for module in ("disk.py", "initramfs.py", "packages.py", "ring.py", "tools.py"):
         digest.update((GUEST_FILES / module).read_bytes())
     return digest.hexdigest()[:12]
 
@@ -105,7 +108,7 @@ def _own_key() -> str:
 def _make_current(say: Say) -> Path:
     """Build an image of the archive's current packages, unless it exists already."""
     images = _images()
-    apt = Apt(images / "apt")
+    apt = Apt(images / f"apt-{SUITE}", suite=SUITE)
     say("asking the Debian archive for packages")
     apt.update()
     packages = [p for p in apt.closure(PACKAGES) if not p.startswith(UNUSED)]
@@ -158,8 +161,8 @@ def contents(root: Path, pulse: bytes, tools: Tools) -> dict[str, initramfs.Entr
     }
     for applet in run([str(root / "usr/bin/busybox"), "--list"], TIMEOUT_S).split():
         entries.setdefault(f"bin/{applet}", initramfs.link("busybox"))
-    for path in tools.libraries("usr/sbin/qemu-ga"):
-        entries[path] = initramfs.file((root / path).read_bytes(), executable=True)
+    for path, source in tools.libraries("usr/sbin/qemu-ga").items():
+        entries[path] = initramfs.file(source.read_bytes(), executable=True)
     for directory in ("proc", "sys", "dev", "run", "tmp", "var"):
         entries[directory] = initramfs.Entry(0o40755)
     entries["dev/console"] = initramfs.Entry(0o20600, device=(5, 1))

@@ -6,6 +6,7 @@ The host's package state is neither read nor changed. Only its keyring is used, 
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
@@ -24,7 +25,7 @@ class FetchFailed(Exception):
 class Apt:
     """An apt with its own state below ``directory``. Packages fetched earlier are not fetched again."""
 
-    def __init__(self, directory: Path, components: str = "main") -> None:
+    def __init__(self, directory: Path, components: str = "main", suite: str = SUITE) -> None:
         self._directory = directory
         self._configuration = directory / "apt.conf"
         for part in ("state/lists/partial", "cache/archives/partial"):
@@ -32,7 +33,7 @@ class Apt:
         (directory / "status").touch()
         mirror = os.environ.get("KVORUM_DEBIAN_MIRROR") or MIRROR
         (directory / "sources.list").write_text(
-            f"deb [arch=amd64 signed-by={KEYRING}] {mirror}/debian {SUITE} {components}\n"
+            f"deb [arch=amd64 signed-by={KEYRING}] {mirror}/debian {suite} {components}\n"
         )
         self._configuration.write_text(
             f'Dir::State "{directory}/state";\nDir::State::status "{directory}/status";\n'
@@ -60,9 +61,7 @@ class Apt:
         """Fetch these ``NAME=VERSION`` and unpack them into ``root``. Raises ``FetchFailed``."""
         command = ["apt-get", "-qq", "--yes", "--download-only", "--no-install-recommends", "install"]
         self._run([*command, *packages], FETCH_TIMEOUT_S)
-        for directory in ("bin", "sbin", "lib", "lib64"):
-            (root / "usr" / directory).mkdir(parents=True, exist_ok=True)
-            (root / directory).symlink_to(f"usr/{directory}")
+        root.mkdir(parents=True, exist_ok=True)
         archives = self._directory / "cache" / "archives"
         for package in packages:
             name, _, version = package.partition("=")
@@ -70,9 +69,23 @@ class Apt:
             if not fitting:
                 raise FetchFailed(f"{package} was not fetched: look at the space left in {archives}")
             self._run(["dpkg-deb", "--extract", str(fitting[0]), str(root)], UNPACK_TIMEOUT_S)
+        _merge_usr(root)
 
     def _run(self, command: Sequence[str], timeout_s: float) -> str:
         return run(command, timeout_s, {**os.environ, "APT_CONFIG": str(self._configuration)})
+
+
+def _merge_usr(root: Path) -> None:
+    """Move /bin, /sbin and /lib into /usr and leave links, as in an installed Debian."""
+    for name in ("bin", "sbin", "lib", "lib64"):
+        old, new = root / name, root / "usr" / name
+        new.mkdir(parents=True, exist_ok=True)
+        if old.is_symlink():
+            continue
+        if old.is_dir():
+            shutil.copytree(old, new, symlinks=True, copy_function=os.rename, dirs_exist_ok=True)
+            shutil.rmtree(old)
+        old.symlink_to(f"usr/{name}")
 
 
 def run(command: Sequence[str], timeout_s: float, environment: dict[str, str] | None = None) -> str:

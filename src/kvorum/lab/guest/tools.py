@@ -10,8 +10,8 @@ from pathlib import Path
 from kvorum.lab.guest.packages import run
 
 TIMEOUT_S = 120.0
-_LOADER = "usr/lib64/ld-linux-x86-64.so.2"
 _LIBRARIES = "usr/lib/x86_64-linux-gnu"
+_LOADER = f"{_LIBRARIES}/ld-linux-x86-64.so.2"
 
 
 class Tools:
@@ -38,14 +38,14 @@ class Tools:
         environment = {"PATH": f"{self._bin}:/usr/bin:/bin", "MTOOLS_SKIP_CHECK": "1", "LC_ALL": "C"}
         return run([str(self._bin / name), *arguments], TIMEOUT_S, environment)
 
-    def libraries(self, program: str) -> list[str]:
-        """Returns the paths of a program, its loader and its libraries. The loader itself finds them."""
+    def libraries(self, program: str) -> dict[str, Path]:
+        """Returns a program, its loader and its libraries: their files, by their paths in a guest."""
         loader = str(self._root / _LOADER)
         library_path = str(self._root / _LIBRARIES)
         text = run([loader, "--library-path", library_path, "--list", str(self._root / program)], TIMEOUT_S)
-        found = [program, _LOADER.removeprefix("usr/")]
+        found = {program: self._root / program, "lib64/ld-linux-x86-64.so.2": self._root / _LOADER}
         for line in text.splitlines():
             words = line.split()
-            if "=>" in words and words[2].startswith(str(self._root)):
-                found.append(str(Path(words[2]).relative_to(self._root)))
-        return sorted(set(found))
+            if "=>" in words and words[2].startswith(str(self._root)) and words[2] != loader:
+                found[str(Path(words[2]).relative_to(self._root))] = Path(words[2])
+        return found
