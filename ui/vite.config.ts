@@ -39,6 +39,8 @@ export default defineConfig({
     assetsInlineLimit: 0,
     modulePreload: { polyfill: false },
     chunkSizeWarningLimit: 900,
+    // One file for all that the first view needs. A browser fetches only six files at a time.
+    rolldownOptions: { output: { codeSplitting: { groups: [{ name: "page", tags: ["$initial"] }] } } },
   },
   server: { proxy: { "/api2": { target: "https://127.0.0.1:8006", secure: false } } },
   test: { include: ["src/**/*.test.ts"] },

@@ -1,5 +1,3 @@
-import "@patternfly/react-core/dist/styles/base.css";
-import "./shell/page.css";
 import { QueryClientProvider } from "@tanstack/react-query";
 import { StrictMode } from "react";
 import { createRoot } from "react-dom/client";
@@ -9,6 +7,9 @@ import { TextProvider } from "./i18n/text";
 import { App } from "./shell/App";
 import { Boundary } from "./shell/Boundary";
 import { applyTheme } from "./shell/theme";
+// These come last, so that their rules override those of the components.
+import "@patternfly/react-core/dist/styles/base.css";
+import "./shell/page.css";
 
 applyTheme();
 void resumeSession();
