@@ -1,11 +1,15 @@
 """Configures all tests.
 
 Hypothesis has no deadline, because a loaded machine must not fail a test. Tests that use the shared lab or
-take long get a marker (see ``lanes.py`` and ``make unit``).
+take long get a marker (see ``lanes.py`` and ``make unit``). Temporary files stay in memory if they can.
 """
 
+import gc
+import os
+from collections.abc import Generator
 from pathlib import Path
 
+import memory_folder
 import pytest
 from hypothesis import settings
 
@@ -24,7 +28,7 @@ SLOW = {
     "ha": "ha_daemons",
     "packaging": "lanes",
     "notifications": "choosing",
-    "replication": "boot_tests copies failover over_the_api points run",
+    "replication": "boot_tests copies failover faults over_the_api points run",
     "server": "access_over_tls api downloads ending events faults join_over_tls page spiceproxy strangers "
     "uploads websockets weight",
     "storage": "directory_snapshots half_made kinds network ovf prune restic_storage",
@@ -32,6 +36,24 @@ SLOW = {
 }
 """Modules below ``tests/unit`` that start QEMU, servers or many programs, and take over two seconds each."""
 _SLOW = {UNIT / folder / f"test_{name}.py" for folder, names in SLOW.items() for name in names.split()}
+
+
+def pytest_configure() -> None:
+    """Puts ``tmp_path`` into memory, unless TMPDIR names a folder."""
+    if "TMPDIR" not in os.environ and memory_folder.is_usable():
+        os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", str(memory_folder.PATH))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Hides the modules and the collected tests from the garbage collector, since they are never freed."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.set_threshold(20_000)
+        gc.enable()
 
 
 @pytest.hookimpl(tryfirst=True)
