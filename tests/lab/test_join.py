@@ -46,11 +46,10 @@ while True:
 """
 
 
-@pytest.fixture
-def four(make_lab: Callable[[Plan], Lab]) -> Cluster:
-    """n1 is a one-node cluster; n2 to n4 are standalone."""
-    cluster = Cluster(make_lab(Plan(4)))
-    cluster.say("n1", "pvecm", "create", "walk", "--link0", address(cluster.lab, "n1", 0))
+def founded(lab: Lab) -> Cluster:
+    """Makes n1 a cluster of one node. The other nodes stay standalone."""
+    cluster = Cluster(lab)
+    cluster.say("n1", "pvecm", "create", "walk", "--link0", address(lab, "n1", 0))
     return cluster
 
 
@@ -75,8 +74,9 @@ def visit(cluster: Cluster, authority: str, page: str, seconds: float = 0) -> st
 
 @pytest.mark.timeout(500)
 def test_nodes_join_by_token_and_keep_their_certificate_until_takecert(
-    four: Cluster,
+    make_lab: Callable[[Plan], Lab],
 ) -> None:
+    four = founded(make_lab(Plan(4)))
     former = four.say("n2", "cat", "/etc/pve/pve-root-ca.pem")
     four.say("n1", "sh", "-c", "cat > /root/former.pem", input=former)
     four.say("n1", "cp", "/etc/pve/pve-root-ca.pem", "/root/cluster.pem")
@@ -114,17 +114,18 @@ def test_nodes_join_by_token_and_keep_their_certificate_until_takecert(
 
 
 @pytest.mark.timeout(400)
-def test_a_node_that_loses_power_during_its_join_is_removed_again(four: Cluster) -> None:
-    peer, link = address(four.lab, "n1", 0), ("--link0", address(four.lab, "n2", 0))
+def test_a_node_that_loses_power_during_its_join_is_removed_again(make_lab: Callable[[Plan], Lab]) -> None:
+    two = founded(make_lab(Plan(2)))
+    peer, link = address(two.lab, "n1", 0), ("--link0", address(two.lab, "n2", 0))
     # The node loses power when it is configured but not yet a member, so the peer loses quorum.
-    secret = token(four)
-    with four.following("n2", "pvecm", "add", peer, "--token", secret, *link) as join:
+    secret = token(two)
+    with two.following("n2", "pvecm", "add", peer, "--token", secret, *link) as join:
         join.until("stop pve-cluster service")
-        four.lab.cut("n2")
-    four.without_quorum("n1")
-    four.lab.power("n2")
-    four.until("n2", "! test -e /etc/pve/corosync.conf && touch /etc/pve/x", 90)
-    four.settled(("n1",))
-    said = by_token(four, "n2", secret)
+        two.lab.cut("n2")
+    two.without_quorum("n1")
+    two.lab.power("n2")
+    two.until("n2", "! test -e /etc/pve/corosync.conf && touch /etc/pve/x", 90)
+    two.settled(("n1",))
+    said = by_token(two, "n2", secret)
     assert "successfully added node 'n2' to cluster." in said, said
-    four.settled(("n1", "n2"))
+    two.settled(("n1", "n2"))

@@ -52,7 +52,7 @@ def group(lab):
 
 
 def test_an_orderly_down_leaves_nothing(clean, make_lab, tmp_path):
-    lab = make_lab(Plan(2, 1, lossy=True))
+    lab = make_lab(Plan(1, 1, lossy=True))
     assert traces(tmp_path)
     left = group(lab)
     assert lab.down()
@@ -61,7 +61,7 @@ def test_an_orderly_down_leaves_nothing(clean, make_lab, tmp_path):
 
 
 def test_down_after_every_process_was_killed_leaves_nothing(clean, make_lab):
-    lab = make_lab(Plan(2, lossy=True))
+    lab = make_lab(Plan(1, lossy=True))
     init = json.loads(lab.places.record.read_text())["init"]
     os.kill(init, signal.SIGKILL)
     assert lab.down()
@@ -69,9 +69,9 @@ def test_down_after_every_process_was_killed_leaves_nothing(clean, make_lab):
 
 
 def test_down_with_a_frozen_and_a_cut_machine_leaves_nothing(clean, make_lab):
-    lab = make_lab(Plan(2, 1))
+    lab = make_lab(Plan(1, 1))
     lab.freeze("n1")
-    lab.cut("n2")
+    lab.cut("p1")
     lab.down()
 
 

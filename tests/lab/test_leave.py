@@ -27,10 +27,10 @@ _PAGE = (
 )
 
 
-@pytest.fixture
-def three(make_lab: Callable[[Plan], Lab]) -> Cluster:
-    """A cluster of the test's own, since nodes leave it."""
-    return form(make_lab(Plan(3)))
+@pytest.fixture(scope="module")
+def three(make_module_lab: Callable[[Plan], Lab]) -> Cluster:
+    """A cluster of this module's own, since nodes leave it. Each test but the last joins them again."""
+    return form(make_module_lab(Plan(3)))
 
 
 def nowhere(cluster: Cluster, node: str) -> None:

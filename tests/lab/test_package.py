@@ -38,15 +38,23 @@ def content(deb: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return target
 
 
+@pytest.fixture(scope="module")
+def uncompressed(content: Path) -> Path:
+    """The package without compression, because the tests install it many times."""
+    target = content.with_name("kvorum.deb")
+    subprocess.run(["dpkg-deb", "--build", "-Znone", content, target], check=True, capture_output=True)
+    return target
+
+
 @pytest.fixture
-def machine(lab_host: None, deb: Path, tmp_path: Path) -> Iterator[Path]:
+def machine(lab_host: None, deb: Path, uncompressed: Path, tmp_path: Path) -> Iterator[Path]:
     """A throw-away Debian 13 with the package's dependencies, as an overlay on the cached root."""
     base = cached_root("node", [*plan.PACKAGES, *dependencies(deb)], offered=plan.OFFERED)
     root, written, work = (tmp_path / name for name in ("root", "written", "work"))
     for folder in (root, written, work):
         folder.mkdir()
     kernel.mount("overlay", root, "overlay", options=f"lowerdir={base},upperdir={written},workdir={work}")
-    shutil.copyfile(deb, root / "kvorum.deb")
+    shutil.copyfile(uncompressed, root / "kvorum.deb")
     yield root
     kernel.unmount(root)
     for folder in (written, work):
@@ -186,13 +194,13 @@ def test_without_fuse_nothing_is_started_and_one_sentence_says_why(machine: Path
         assert "ConditionPathExists=/dev/fuse" in text
 
 
-@pytest.mark.parametrize("broken_off", ["abort-remove", "abort-deconfigure", "abort-upgrade"])
-def test_an_aborted_removal_starts_the_daemons_again(machine: Path, asked: Path, broken_off: str) -> None:
+def test_an_aborted_removal_starts_the_daemons_again(machine: Path, asked: Path) -> None:
     (machine / "dev/fuse").touch()
     in_root(machine, ["dpkg", "--install", "/kvorum.deb"], "install")
     begun(asked)
-    in_root(machine, ["/var/lib/dpkg/info/kvorum.postinst", broken_off, "in-favour", "x", "1"], "abort")
-    assert begun(asked) == SERVICES
+    for action in ("abort-remove", "abort-deconfigure", "abort-upgrade"):
+        in_root(machine, ["/var/lib/dpkg/info/kvorum.postinst", action, "in-favour", "x", "1"], "abort")
+        assert begun(asked) == SERVICES, action
 
 
 def test_purge_warns_if_the_server_still_votes_in_a_cluster(machine: Path) -> None:
