@@ -30,7 +30,7 @@ class Ballots:
     """The ballots that some node may still use, the newest last."""
 
     def __init__(self, ballots: Sequence[Ballot]) -> None:
-        """``ballots`` has the current ballot, and older ones that an earlier run of the daemon saved."""
+        """Start with the current ballot and any older ballots that the daemon saved before it restarted."""
         assert ballots, "a cluster has a ballot"
         self.kept = tuple(sorted(ballots, key=lambda ballot: ballot.version))
         """The ballots in use. Save them to disk, because nodes may still use the oldest after a restart."""

@@ -4,8 +4,8 @@ Once a second, each node sends a numbered heartbeat. It includes the node's *ech
 it has received from each other node. A node that gets its own number back from a majority knows that the
 majority has heard it recently. This is its lease (``lease``).
 
-While the store has a *fencing record* of a node, the other nodes stop raising their echoes of that node. So
-its lease ends, and the age of the most recent echo shows when it does (``fencing``).
+While the store has a *fencing record* of a node, the other nodes echo no newer heartbeat of that node. So the
+node's lease expires. ``fencing`` calculates the time of expiry from the age of the most recent echo.
 """
 
 from __future__ import annotations

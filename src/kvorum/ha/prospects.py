@@ -53,9 +53,9 @@ class Prospects:
         return self._kept[1]
 
     def lacks(self) -> dict[str, Shortage]:
-        """Return why no other node could take a resource if its node failed.
+        """Return the resources that could not fail over to another node, each with the reason.
 
-        Empty if HA runs on no node. Resources without a shortage are not included.
+        The result is empty if HA runs on no node.
         """
         if not reports.lrm_reports(self._store):
             return {}

@@ -9,7 +9,7 @@ from kvorum.corosync import Cmap, CorosyncNotFound, Map
 
 
 def counted(keys: Sequence[Key]) -> dict[Key, Counted]:
-    """Returns Corosync's statistics of these links. Raises ``CorosyncError`` if it is not running."""
+    """Returns the statistics of these links. Raises ``CorosyncError`` if Corosync is not running."""
     found = {}
     with Cmap(Map.STATISTICS) as cmap:
         for nodeid, link in keys:
