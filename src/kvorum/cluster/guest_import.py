@@ -13,7 +13,9 @@ from dataclasses import dataclass, field, replace
 from kvorum.storage import StorageConfig, StorageEntry
 
 _VOLUME = re.compile(
-    r"^(?:ide|sata|scsi|virtio|efidisk|tpmstate|unused)\d+:\s*(?:file=)?([A-Za-z][\w.-]*):", re.MULTILINE
+    r"^(?:(?:ide|sata|scsi|virtio|efidisk|tpmstate|unused)\d+|vmstate):"
+    r"[ \t]*(?:.*,)?(?:file=)?([A-Za-z][\w.-]*):",
+    re.MULTILINE,
 )
 _VMID = re.compile(r"[1-9]\d{2,8}")
 MOST_BYTES = 1 << 20

@@ -75,3 +75,21 @@ def test_items_that_stay_behind_are_listed_with_their_command() -> None:
     (said,) = left_behind(LOCAL, OWN, "n2")
     assert said.endswith("pvesm add dir fast --path '/mnt/fast' --content 'images' --nodes n2")
     assert left_behind(OWN, OWN, "n2") == []
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "vmstate: fast:100/vm-100-state-a.raw",
+        "scsi0: size=1G,file=fast:100/vm-100-disk-0.qcow2",
+        "scsi0: size=1G,fast:100/vm-100-disk-0.qcow2",
+    ],
+)
+def test_the_storage_of_every_volume_is_checked(line: str) -> None:
+    (refusal,) = with_storages(LOCAL, GuestImport({"100": f"[a]\n{line}\n"}, LOCAL), "n2")[1]
+    assert "storage 'fast' does not exist" in refusal
+
+
+def test_other_values_with_a_colon_name_no_storage() -> None:
+    guest = "ide2: none,media=cdrom\nscsi0: /dev/disk/by-path/pci-0:1,serial=a:b\nscsi1:\nname: a\n"
+    assert with_storages(LOCAL, GuestImport({"100": guest}, LOCAL), "n2") == (LOCAL, [])
