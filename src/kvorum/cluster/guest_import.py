@@ -1,4 +1,4 @@
-"""Adds a joining node's guests, and the storages that the cluster does not have yet, to the cluster. Pure.
+"""Adds a joining node's guests, and the storages that the cluster does not have yet, to the cluster.
 
 This happens in the same transaction that lists the node, so either all of it is added or nothing.
 """
@@ -10,7 +10,12 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
+from kvorum.access import read_users
+from kvorum.backup.jobs import JOB_TYPE
+from kvorum.core import sections
 from kvorum.storage import StorageConfig, StorageEntry
+from kvorum.store import Store
+from kvorum.tasks.scheduler import FILE as JOBS
 
 _VOLUME = re.compile(
     r"^(?:(?:ide|sata|scsi|virtio|efidisk|tpmstate|unused)\d+|vmstate):"
@@ -110,6 +115,26 @@ def left_behind(cluster: str, own: str, node: str) -> list[str]:
         + " ".join([entry.id, *_options(entry), "--nodes", node])
         for entry in StorageConfig.parse(own).entries
         if entry.id not in known
+    ]
+
+
+def settings_left_behind(store: Store) -> list[str]:
+    """Returns a sentence each for the backup jobs, HA resources and pools that a join drops."""
+
+    def entries(path: str) -> tuple[sections.Section, ...]:
+        file = store.read(path)
+        return sections.parse(file.text) if file is not None else ()
+
+    found = {
+        "backup jobs": [job.id for job in entries(JOBS) if job.type == JOB_TYPE],
+        "HA resources": [f"{each.type}:{each.id}" for each in entries("ha/resources.cfg")],
+        "pools": sorted(read_users(store).pools),
+    }
+    return [
+        f"the {what} of this node were not taken into the cluster: {', '.join(names)}; add them again if "
+        "you need them"
+        for what, names in found.items()
+        if names
     ]
 
 

@@ -2,7 +2,15 @@
 
 import pytest
 
-from kvorum.cluster.guest_import import GuestImport, clashes, left_behind, read_import, with_storages
+from kvorum.cluster.guest_import import (
+    GuestImport,
+    clashes,
+    left_behind,
+    read_import,
+    settings_left_behind,
+    with_storages,
+)
+from kvorum.store.memory import MemoryStore
 
 LOCAL = "dir: local\n\tpath /var/lib/vz\n\tcontent images\n"
 OWN = LOCAL + "\ndir: fast\n\tpath /mnt/fast\n\tcontent images\n"
@@ -93,3 +101,15 @@ def test_the_storage_of_every_volume_is_checked(line: str) -> None:
 def test_other_values_with_a_colon_name_no_storage() -> None:
     guest = "ide2: none,media=cdrom\nscsi0: /dev/disk/by-path/pci-0:1,serial=a:b\nscsi1:\nname: a\n"
     assert with_storages(LOCAL, GuestImport({"100": guest}, LOCAL), "n2") == (LOCAL, [])
+
+
+async def test_jobs_ha_resources_and_pools_that_stay_behind_are_named() -> None:
+    store = MemoryStore("n2")
+    assert settings_left_behind(store) == []
+    await store.write("jobs.cfg", "vzdump: nightly\n\tvmid 100\n\nrealm-sync: ldap\n\trealm a\n")
+    await store.write("ha/resources.cfg", "vm: 100\n\nvm: 101\n")
+    await store.write("user.cfg", "pool:web::100::\n")
+    assert settings_left_behind(store) == [
+        f"the {what} of this node were not taken into the cluster: {names}; add them again if you need them"
+        for what, names in (("backup jobs", "nightly"), ("HA resources", "vm:100, vm:101"), ("pools", "web"))
+    ]

@@ -10,7 +10,7 @@ from __future__ import annotations
 from kvorum.access import Authentication
 from kvorum.cluster.admission import JOIN_API_VERSION, check_failed, create_refusals, join_refusals
 from kvorum.cluster.create_join import Cluster, create, join, refuse_meanwhile
-from kvorum.cluster.guest_import import GuestImport, clashes, left_behind
+from kvorum.cluster.guest_import import GuestImport, clashes, left_behind, settings_left_behind
 from kvorum.cluster.join_checks import check_cluster, cluster_guests
 from kvorum.cluster.join_token import new_secret, read_ticket
 from kvorum.cluster.link_options import Link, addresses, priorities
@@ -100,6 +100,7 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
 
     own = ctx.store.read("storage.cfg")
     storages = own.text if own is not None else ""
+    dropped = settings_left_behind(ctx.store)
     form = _request(links, address, p)
     other_ids = Renumbering()
     if p.renumber:
@@ -128,6 +129,8 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
         await _follow_device(ctx, log)
         shared = ctx.store.read("storage.cfg")
         for said in left_behind(shared.text if shared is not None else "", storages, ctx.store.node):
+            log.line(said)
+        for said in dropped:
             log.line(said)
         log.line(f"successfully added node '{ctx.store.node}' to cluster.")
 
