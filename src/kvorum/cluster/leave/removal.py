@@ -18,6 +18,10 @@ from kvorum.cluster.links import pending_change
 from kvorum.cluster.qdevice.device import misfit
 from kvorum.core.errors import Conflict
 from kvorum.corosync import Configuration
+from kvorum.replication import failover
+from kvorum.storage import StorageConfig
+from kvorum.storage.config import FILE as STORAGES
+from kvorum.storage.passwords import SECRETS, drop_passwords, password_of
 from kvorum.store import Delete, Expect, Operation, Store, Write
 
 _ATTEMPTS = 5
@@ -59,10 +63,13 @@ def draft(store: Store, node: str, who: str, now: float) -> Removal | None:
             operations.append(Write.of(path, text))
             expect.append(Expect.of(found))
             notes += said
+            if path == STORAGES:
+                operations += _secrets_dropped(store, found.text, text, notes)
     if new is not None:
         operations += _remembered(store, node, who, now, expect)
         operations += _tokens_forgotten(store, node, expect)
         operations += _not_awaited(store, node, expect)
+        operations += _records_dropped(store, node, expect)
         operations += _emptied(store, f"nodes/{node}")
         lock = f"priv/lock/ha_agent_{node}_lock"
         if lock.rpartition("/")[2] in store.names("priv/lock"):
@@ -125,6 +132,35 @@ def _without_rights(text: str, guests: tuple[str, ...]) -> str:
     for vmid in filter(str.isdecimal, guests):
         after = remove_guest(after, int(vmid))
     return text if after is before else after.render()
+
+
+def _secrets_dropped(store: Store, before: str, after: str, notes: list[str]) -> list[Operation]:
+    """Remove the secrets of the storages that only the text ``before`` of storage.cfg has.
+
+    The password of a restic repository stays: it may be the only key to the backups of the node's guests.
+    """
+    kept = {entry.id for entry in StorageConfig.parse(after).entries}
+    operations: list[Operation] = []
+    for entry in StorageConfig.parse(before).entries:
+        if entry.id in kept:
+            continue
+        secrets = list(SECRETS)
+        if entry.type == "restic" and password_of(store, entry.id):
+            secrets.remove("password")
+            notes.append(
+                f"the password of storage '{entry.id}' stays in /etc/pve/priv/storage, because its backups "
+                "can't be read without it; remove it when you no longer need them"
+            )
+        operations += drop_passwords(store, entry.id, *secrets)
+    return operations
+
+
+def _records_dropped(store: Store, node: str, expect: list[Expect]) -> list[Operation]:
+    """Remove the node's fencing record, and the records of its guests' failovers."""
+    paths = (f"ha/fence/{node}", *(f"{failover.FOLDER}/{vmid}" for vmid in guests_of(store, node)))
+    files = [file for path in paths if (file := store.read(path)) is not None]
+    expect += map(Expect.of, files)
+    return [Delete(file.path) for file in files]
 
 
 def _remembered(store: Store, node: str, who: str, now: float, expect: list[Expect]) -> list[Operation]:

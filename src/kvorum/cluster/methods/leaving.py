@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from typing import TypedDict
 
 from pydantic import Field
@@ -16,7 +17,10 @@ from kvorum.cluster.leave.refusals import Leaver, leave_refusals, removal_refusa
 from kvorum.cluster.leave.removal import guests_of, own_fingerprint, remove
 from kvorum.cluster.leave.steps import leave
 from kvorum.cluster.methods.models import configuration_of, configured
-from kvorum.core.errors import Conflict, NoQuorum
+from kvorum.core.errors import Conflict, KvorumError, NoQuorum
+from kvorum.guests.backup_jobs import guest_backup_jobs
+from kvorum.guests.high_availability import high_availability
+from kvorum.guests.replicated import guest_replication
 from kvorum.interface import (
     Anyone,
     Boolean,
@@ -85,6 +89,7 @@ async def delnode(ctx: Context, p: Removal) -> None:
             f"the disk of '{p.node}' still has the keys of the cluster; if others may get access to it, "
             "run 'pvecm keys renew'",
         )
+        await _purge(ctx, leaver.guests)
     if removal.configuration is not None:
         from kvorum.cluster.config_sync import wait_until_followed  # only pvedaemon needs this
 
@@ -141,6 +146,17 @@ async def was_removed(ctx: Context, p: Known) -> RemovedRow | None:
     file = ctx.store.read(removed.FILE)
     found = removed.find(file.text, p.fingerprint) if file is not None and _is_member(ctx.store) else None
     return RemovedRow(node=found.node, time=found.time, by=found.by) if found else None
+
+
+async def _purge(ctx: Context, guests: Iterable[str]) -> None:
+    """Remove guests from HA and from jobs, as ``qm destroy --purge`` does. Errors go to the cluster's log."""
+    for vmid in filter(str.isdecimal, guests):
+        try:
+            await high_availability(ctx).forget(int(vmid), ctx.identity.name)
+            await guest_replication(ctx).forget(int(vmid), ctx.identity.name)
+            await guest_backup_jobs(ctx).forget(int(vmid), ctx.identity.name)
+        except KvorumError as error:
+            _say(ctx, f"HA or a job may still name the removed VM {vmid} ({error}); remove it there")
 
 
 def _is_member(store: Store) -> bool:

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from kvorum.access import read_users
+from kvorum.backup.jobs.purge import JobsOfGuests
 from kvorum.cluster import join_token
 from kvorum.cluster.create_join import Cluster, cluster_on
 from kvorum.cluster.host import Host
@@ -14,12 +15,17 @@ from kvorum.cluster.leave import removed, returned, steps
 from kvorum.cluster.leave.removal import own_fingerprint, remove
 from kvorum.cluster.leave.removed import Removed
 from kvorum.cluster.leave.steps import LEAVE, leave, recover_leave
+from kvorum.cluster.methods import leaving
 from kvorum.cluster.node_files import ensure_node_files
 from kvorum.cluster.qdevice.device import Device, with_device
 from kvorum.cluster.saga import SequenceFailed
 from kvorum.core.errors import Conflict, OutcomeUnknown
 from kvorum.core.paths import Paths
 from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
+from kvorum.guests.backup_jobs import GuestBackupJobs
+from kvorum.guests.high_availability import HighAvailability
+from kvorum.ha.managed import ManagedGuests
+from kvorum.interface import Context
 from kvorum.store import Delete, Member, Membership
 from kvorum.store.memory import MemoryStore
 
@@ -127,6 +133,59 @@ async def test_guests_that_are_removed_with_their_node_lose_their_permissions_an
     await remove(store, "n3", "root@pam", ("100",))
     users = read_users(store)
     assert [grant.path for grant in users.grants] == ["/vms/101"] and users.pools["web"].vms == {101}
+
+
+async def test_guests_that_are_removed_with_their_node_leave_ha_and_the_backup_jobs(ctx: Context) -> None:
+    store = ctx.store
+    assert isinstance(store, MemoryStore)
+    ctx.services.add(HighAvailability, ManagedGuests(store))
+    ctx.services.add(GuestBackupJobs, JobsOfGuests(store))
+    files = {
+        "ha/resources.cfg": ("vm: 100\n\nvm: 101\n", "vm: 101\n"),
+        "ha/rules.cfg": tuple(
+            f"node-affinity: a\n\tnodes n1\n\tresources {sids}\n" for sids in ("vm:100,vm:101", "vm:101")
+        ),
+        "jobs.cfg": ("vzdump: a\n\tvmid 100,101\n", "vzdump: a\n\tvmid 101\n"),
+    }
+    for path, (before, _) in files.items():
+        await store.write(path, before)
+    await store.write("corosync.conf", new_cluster("home", N1).with_node(N3).text)
+    await store.write("nodes/n3/qemu-server/100.conf", "memory: 64\n")
+    certificate = store.read("nodes/n1/pve-ssl.pem")
+    assert certificate is not None
+    await store.write("nodes/n3/pve-ssl.pem", certificate.data)
+    await leaving.delnode(ctx, leaving.Removal(node="n3", force=True))
+    for path, (_, after) in files.items():
+        file = store.read(path)
+        assert file is not None and file.text == after
+
+
+async def test_the_records_of_a_removed_node_and_its_guests_go_with_it(
+    node: tuple[Cluster, PlayedHost, MemoryStore],
+) -> None:
+    _, _, store = node
+    for path in ("ha/fence/n1", "ha/fence/n3", "ha/failover/100", "ha/failover/101"):
+        await store.write(path, "{}")
+    await store.write("nodes/n3/qemu-server/100.conf", "memory: 64\n")
+    await remove(store, "n3", "root@pam", ("100",))
+    assert store.names("ha/fence") == ("n1",) and store.names("ha/failover") == ("101",)
+
+
+async def test_the_password_of_a_removed_storage_goes_unless_it_decrypts_backups(
+    node: tuple[Cluster, PlayedHost, MemoryStore],
+) -> None:
+    _, _, store = node
+    await store.write(
+        "storage.cfg",
+        "cifs: own\n\tserver a\n\tshare b\n\tnodes n3\n\n"
+        "cifs: both\n\tserver a\n\tshare c\n\tnodes n1,n3\n\n"
+        "restic: vault\n\trepository /r\n\tnodes n3\n",
+    )
+    for name in ("own.pw", "both.pw", "vault.pw", "vault.login"):
+        await store.write(f"priv/storage/{name}", "password=x\n")
+    done = await remove(store, "n3", "root@pam")
+    assert sorted(store.names("priv/storage")) == ["both.pw", "vault.pw"]
+    assert done is not None and any("the password of storage 'vault' stays" in note for note in done.notes)
 
 
 async def test_the_token_that_a_node_came_with_goes_with_it(
