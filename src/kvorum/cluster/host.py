@@ -22,6 +22,7 @@ from kvorum.systemd import Systemd
 COROSYNC_UNIT = "corosync.service"
 STORE_UNIT = "pve-cluster.service"
 PROXY_UNIT = "pveproxy.service"
+HA_UNITS = ("pve-ha-crm.service", "pve-ha-lrm.service")
 AUTHKEY_BYTES = 256
 BACKUPS_KEPT = 10
 
@@ -201,6 +202,13 @@ class Host:
         """Restart pveproxy, so that it uses the new certificates."""
         async with Systemd() as systemd:
             await systemd.restart(PROXY_UNIT)
+
+    async def restart_ha(self) -> None:
+        """Restart those of HA's daemons that run, so that they use the node's new name."""
+        for unit in HA_UNITS:
+            if await self._active(unit):
+                async with Systemd() as systemd:
+                    await systemd.restart(unit)
 
     async def _active(self, unit: str) -> bool:
         async with Systemd() as systemd:

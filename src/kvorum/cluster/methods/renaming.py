@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 from pydantic import Field
 
 from kvorum.cluster.create_join import Cluster, refuse_meanwhile
@@ -9,6 +11,7 @@ from kvorum.cluster.methods.models import configuration_of
 from kvorum.cluster.rename.refusals import Facts, rename_refusals
 from kvorum.cluster.rename.restart_daemon import restart_daemon
 from kvorum.cluster.rename.steps import Renaming, rename_node
+from kvorum.core import sections
 from kvorum.core.errors import Conflict, NoQuorum
 from kvorum.interface import (
     Boolean,
@@ -59,6 +62,7 @@ async def rename(ctx: Context, p: NewName) -> Work:
         store.membership.online,
         [f"{task.upid.type} {task.upid.id}".strip() for task in ctx.service(TaskRunner).running()],
         _migrating(store),
+        _ha_armed(store),
     )
     if refusals := rename_refusals(configuration_of(store), facts, p.name, force=p.force):
         raise Conflict("\n".join(refusals))
@@ -75,6 +79,22 @@ async def rename(ctx: Context, p: NewName) -> Work:
         restart_daemon(LINGER_S, cluster.changing)
 
     return Work("noderename", p.name, run)
+
+
+def _ha_armed(store: Store) -> bool:
+    """Returns whether HA has resources, and a watchdog may be armed now or after an order that is waiting."""
+
+    def text(name: str) -> str:
+        file = store.read(f"ha/{name}")
+        return file.text if file is not None else ""
+
+    if not sections.parse(text("resources.cfg")):
+        return False
+    try:
+        disarmed = json.loads(text("manager_status"))["disarm"]["state"] == "disarmed"
+    except (ValueError, KeyError, TypeError):
+        return True
+    return not disarmed or "arm-ha" in text("crm_commands").splitlines()
 
 
 def _migrating(store: Store) -> list[str]:

@@ -22,6 +22,8 @@ class Facts:
     """The tasks that are running on the node, by type and id."""
     migrating: Sequence[str] = ()
     """The vmids of all guests in the cluster whose configurations are locked for a migration."""
+    ha_armed: bool = False
+    """Whether HA has resources and is not completely disarmed."""
 
 
 def rename_refusals(
@@ -48,6 +50,11 @@ def rename_refusals(
         found.append(
             f"node {', '.join(away)} is offline; start it first, or use --force (it then learns the new name "
             "from a third node when it is back)"
+        )
+    if facts.ha_armed:
+        found.append(
+            f"HA is armed and could reset node '{old}' while its name changes; run 'ha-manager crm-command "
+            "disarm-ha freeze' first, and wait until 'ha-manager status' shows 'disarmed'"
         )
     if facts.migrating:
         guests = ", ".join(f"VM {vmid}" for vmid in facts.migrating)

@@ -84,6 +84,9 @@ class _Steps:
         await _forget_folder(cluster, self.notes["old"], self.notes["who"])
         local.forget_marker()
 
+    async def restart_ha(self) -> None:
+        await self.what.cluster.host.restart_ha()
+
     async def restart_proxy(self) -> None:
         await self.what.cluster.host.restart_proxy()
 
@@ -97,6 +100,7 @@ RENAME = Plan(
         Step("restart pve-cluster", _Steps.restart_store),
         Step("wait for quorum", _Steps.wait),
         Step("generate node files", _Steps.node_files),
+        Step("restart pve-ha-crm and pve-ha-lrm", _Steps.restart_ha),
         Step("restart pveproxy", _Steps.restart_proxy),
     ),
     commit="take the new host name",

@@ -57,6 +57,9 @@ def draft(
     made = {"pve-ssl.pem": pair.certificate, "pve-ssl.key": pair.key} if pair else {}
     operations += _moved(store, f"nodes/{old}", f"nodes/{new}", made, expect)
     operations += [Write(f"nodes/{new}/{name}", data) for name, data in made.items()]
+    if (fenced := store.read(f"ha/fence/{old}")) is not None:
+        operations.append(Rename(fenced.path, f"ha/fence/{new}"))
+        expect.append(Expect.of(fenced))
     lock = f"ha_agent_{old}_lock"
     if lock in store.names("priv/lock"):
         operations.append(Rename(f"priv/lock/{lock}", f"priv/lock/ha_agent_{new}_lock"))

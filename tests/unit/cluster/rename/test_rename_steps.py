@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from unittest.mock import Mock
 
 import msgspec
 import pytest
 from msgspec.structs import replace
 
-from kvorum.cluster.create_join import cluster_on
+from kvorum.cluster.create_join import Cluster, cluster_on
 from kvorum.cluster.host import Host
+from kvorum.cluster.methods import renaming
 from kvorum.cluster.node_files import ensure_node_files
 from kvorum.cluster.rename.local import LocalName
 from kvorum.cluster.rename.names import FORMER, present_name
@@ -20,12 +22,16 @@ from kvorum.cluster.saga import SequenceFailed
 from kvorum.core.errors import Conflict, OutcomeUnknown
 from kvorum.core.paths import Paths
 from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
-from kvorum.interface import Peers
+from kvorum.ha.changes import COMMANDS
+from kvorum.ha.model import Disarm, ManagerStatus
+from kvorum.ha.status_file import FILE, render_status
+from kvorum.interface import Context, Peers
 from kvorum.replication import failover
 from kvorum.replication.failover import Failover
 from kvorum.store import Expect, File, Member, Membership, Operation
 from kvorum.store.memory import MemoryStore
 from kvorum.store.rename_marker import RENAMING, listed_name
+from kvorum.tasks import TaskRunner
 
 BEFORE = (
     new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"}))
@@ -83,6 +89,10 @@ class PlayedHost(Host):
     async def restart_proxy(self) -> None:
         self.world.moment()
 
+    async def restart_ha(self) -> None:
+        self.world.moment()
+        self.world.name_in_ha = self.world.store.node
+
 
 class PlayedName(LocalName):
     """Keeps the kernel's host name in the simulated world."""
@@ -116,6 +126,7 @@ class World(Peers):
         (self.etc / "hostname").write_text("n3\n")
         self.hostname, self.moments, self.cut_at, self.lose_answers = "n3", 0, -1, 0
         self.store = Disk(self)
+        self.name_in_ha = "n3"
         self.log: list[str] = []
 
     def moment(self) -> None:
@@ -184,6 +195,7 @@ def is_called(world: World, name: str) -> bool:
     file = store.read("corosync.conf")
     assert file is not None and file.text == (world.paths.corosync / "corosync.conf").read_text()
     assert [node.name for node in Configuration.read(file.text).nodes] == ["n1", name]
+    assert world.name_in_ha == name
     assert store.node == name and store.membership.quorate
     assert store.read(GUEST.format(name)) is not None and store.read(GUEST.format(other)) is None
     assert other not in store.names("nodes")
@@ -202,6 +214,39 @@ async def test_the_record_of_a_failover_gets_the_new_name(world: World, role: st
     await world.store.write(failover.path(100), msgspec.json.encode(replace(record, **{role: "n3"})))
     await rename_node(world.what(), "hp", "root@pam", world.log.append)
     assert failover.read(world.store, 100) == replace(record, **{role: "hp"})
+
+
+async def test_the_fencing_record_gets_the_new_name(world: World) -> None:
+    await world.store.write("ha/fence/n3", '{"boot":1}')
+    await rename_node(world.what(), "hp", "root@pam", world.log.append)
+    assert world.store.names("ha/fence") == ("hp",)
+
+
+@pytest.mark.parametrize(
+    ("resources", "disarm", "orders", "refused"),
+    [
+        ("vm: 100\n", None, "", True),
+        ("vm: 100\n", Disarm(freeze=True, complete=False), "", True),
+        ("vm: 100\n", Disarm(freeze=True, complete=True), "arm-ha\n", True),
+        ("vm: 100\n", Disarm(freeze=True, complete=True), "", False),
+        ("# none\n", None, "", False),
+    ],
+)
+async def test_a_node_is_not_renamed_while_ha_is_armed(
+    ctx: Context, resources: str, disarm: Disarm | None, orders: str, refused: bool
+) -> None:
+    assert isinstance(ctx.store, MemoryStore)
+    await ctx.store.write("ha/resources.cfg", resources)
+    await ctx.store.write(FILE, render_status(ManagerStatus(disarm=disarm), "n1", 0))
+    await ctx.store.write(COMMANDS, orders)
+    ctx.services.add(Renaming, Renaming(ctx.service(Cluster), Mock(LocalName, hostname=lambda: "n1")))
+    ctx.services.add(TaskRunner, Mock(TaskRunner, running=list))
+    request = renaming.rename(ctx, renaming.NewName(node="n1", name="hp", force=True))
+    if refused:
+        with pytest.raises(Conflict, match="ha-manager crm-command disarm-ha freeze"):
+            await request
+    else:
+        await request
 
 
 async def test_a_node_is_renamed_with_all_its_files(world: World) -> None:
