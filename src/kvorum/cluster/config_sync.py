@@ -13,7 +13,7 @@ import asyncio
 import json
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import asdict, replace
 from pathlib import Path
 
@@ -116,8 +116,7 @@ class CorosyncConfiguration:
             while True:
                 await self.apply_and_tell()
                 await self.try_on()
-                await self.take_in()
-                await self._own.note_refusals()
+                await _logging_errors(self.take_in, self._own.note_refusals)
                 await self.catching_up.stand_aside()
                 await self.catching_up.catch_up()
                 done, _ = await asyncio.wait([pending], timeout=self._pause())
@@ -150,11 +149,7 @@ class CorosyncConfiguration:
 
     async def apply_and_tell(self) -> None:
         """Apply the store's configuration if it is newer, and publish the running version. Logs errors."""
-        for step in (self._apply, self._tell):
-            try:
-                await step()
-            except (KvorumError, OSError) as error:
-                _logger.warning("corosync.conf: %s", error)
+        await _logging_errors(self._apply, self._tell)
 
     async def _apply(self) -> None:
         try:
@@ -419,6 +414,15 @@ class CorosyncConfiguration:
     def _end(self) -> None:
         self._journal.unlink(missing_ok=True)
         self._trial = None
+
+
+async def _logging_errors(*steps: Callable[[], Awaitable[None]]) -> None:
+    """Run each step, also if an earlier one has failed."""
+    for step in steps:
+        try:
+            await step()
+        except (KvorumError, OSError) as error:
+            _logger.warning("corosync.conf: %s", error)
 
 
 def _no_quorum_by(trial: Trial) -> str:

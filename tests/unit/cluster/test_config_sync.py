@@ -593,3 +593,21 @@ async def test_a_node_with_a_different_file_of_the_same_version_adopts_the_clust
         await follower.take_in()
     assert corosync.runs == Running.of(NEW) and corosync.reloads == 1
     assert stored(store).text == local(cluster).text == NEW.text
+
+
+@pytest.mark.parametrize("failing", ["take_in", "note_refusals"])
+async def test_following_goes_on_after_a_step_has_failed(
+    cluster: Cluster, corosync: Corosync, monkeypatch: pytest.MonkeyPatch, failing: str
+) -> None:
+    follower = CorosyncConfiguration.of(cluster, None)
+
+    async def fail() -> None:
+        raise KvorumError("corosync.service failed to start")
+
+    async def last_step() -> None:
+        raise NotImplementedError
+
+    monkeypatch.setattr(follower if failing == "take_in" else follower._own, failing, fail)
+    monkeypatch.setattr(follower.catching_up, "catch_up", last_step)
+    with pytest.raises(NotImplementedError):
+        await follower.follow()
