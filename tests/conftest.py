@@ -4,9 +4,11 @@ Hypothesis has no deadline, because a loaded machine must not fail a test. Tests
 take long get a marker (see ``lanes.py`` and ``make unit``). Temporary files stay in memory if they can.
 """
 
+import datetime
 import gc
 import os
-from collections.abc import Generator
+import time
+from collections.abc import Generator, Iterator
 from pathlib import Path
 
 import memory_folder
@@ -64,3 +66,13 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker("shared_lab")
         if item.path in _SLOW:
             item.add_marker("slow")
+
+
+@pytest.fixture
+def summer_time_ends(monkeypatch: pytest.MonkeyPatch) -> Iterator[float]:
+    """The moment at which the node's clock goes from 03:00 back to 02:00."""
+    with monkeypatch.context() as patch:
+        patch.setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")
+        time.tzset()
+        yield datetime.datetime(2026, 10, 25, 1, tzinfo=datetime.UTC).timestamp()
+    time.tzset()

@@ -7,7 +7,6 @@ has enough free memory.
 from __future__ import annotations
 
 import asyncio
-import datetime
 import logging
 import secrets
 import time
@@ -31,6 +30,7 @@ from kvorum.replication.jobs import Job, jobs
 from kvorum.replication.replicas import Replicas, ReplicationError
 from kvorum.storage import Storages
 from kvorum.store import Store
+from kvorum.tasks.schedule import next_run
 
 log = logging.getLogger(__name__)
 
@@ -59,9 +59,9 @@ def due(found: Iterable[Job], results: Mapping[str, Result], now: float) -> Job 
     for job in found:
         if job.boot_test is None or job.disabled or job.removing or job.id not in results:
             continue
-        moment = job.boot_test.next_after(datetime.datetime.fromtimestamp(results[job.id].since))
-        if moment is not None and moment.timestamp() <= now:
-            waiting.append((moment.timestamp(), job.id, job))
+        moment = next_run(job.boot_test, results[job.id].since)
+        if moment is not None and moment <= now:
+            waiting.append((moment, job.id, job))
     return min(waiting)[2] if waiting else None
 
 

@@ -11,13 +11,13 @@ pauses start at 5 s again.
 
 from __future__ import annotations
 
-import datetime
 import functools
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 
 from kvorum.core.calendar_event import CalendarEvent
+from kvorum.tasks.schedule import next_run
 
 FIRST_RETRY_S = 5.0
 LONGEST_RETRY_S = 300.0
@@ -172,5 +172,4 @@ def _following(event: CalendarEvent, now: float) -> float | None:
 
 @functools.lru_cache(maxsize=32)  # each step asks for each job, and many jobs have the same schedule
 def _after_second(event: CalendarEvent, second: int) -> float | None:
-    found = event.next_after(datetime.datetime.fromtimestamp(second))
-    return found.timestamp() if found is not None else None
+    return next_run(event, second)

@@ -36,6 +36,12 @@ def test_the_replica_that_has_waited_longest_is_tested_next() -> None:
     assert due(jobs, results, HOUR + 60) is None
 
 
+def test_a_test_in_the_repeated_hour_is_not_due_again_at_once(summer_time_ends: float) -> None:
+    jobs, results = [job("100-0", "02:30")], {"100-0": Result(job="100-0", since=summer_time_ends + 60)}
+    assert due(jobs, results, summer_time_ends + 120) is None
+    assert due(jobs, results, summer_time_ends + HOUR / 2) == jobs[0]
+
+
 @pytest.fixture
 async def replication(tmp_path: Path) -> AsyncIterator[Replication]:
     if not shutil.which(QEMU):

@@ -36,6 +36,12 @@ def test_a_new_job_runs_at_once_and_then_by_its_schedule() -> None:
     assert step(state, Tick(), NOON + 60)[1] == ("100-0",)
 
 
+def test_a_job_keeps_its_interval_in_the_repeated_hour(summer_time_ends: float) -> None:
+    state, _ = step(State(), Configured({"100-0": EACH_MINUTE}), summer_time_ends)
+    state, started = step(state, Ended("100-0", sync=summer_time_ends), summer_time_ends + 2)
+    assert (started, state.jobs["100-0"].due) == ((), summer_time_ends + 60)
+
+
 def test_a_job_never_runs_twice_at_once() -> None:
     state = begun(EACH_SECOND)
     for after in range(1, 10):

@@ -4,11 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import datetime
-import time
-from collections.abc import Iterator
 from pathlib import Path
-
-import pytest
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.sections import Section
@@ -65,16 +61,6 @@ def test_another_nodes_clock_starts_no_run_twice_and_one_set_back_keeps_none_fro
     assert due(job(), ran, "n2", NIGHT + 1)[0] == []
     early = due(job(), ran, "n1", NIGHT - CLOCK_SET_BACK_S - HOUR)[1]
     assert due(job(), early, "n1", NIGHT)[0] == ["a"]
-
-
-@pytest.fixture
-def summer_time_ends(monkeypatch: pytest.MonkeyPatch) -> Iterator[float]:
-    """The moment at which the node's clock goes from 03:00 back to 02:00."""
-    with monkeypatch.context() as patch:
-        patch.setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")
-        time.tzset()
-        yield datetime.datetime(2026, 10, 25, 1, tzinfo=datetime.UTC).timestamp()
-    time.tzset()
 
 
 def test_a_job_that_is_new_in_the_repeated_hour_runs_once_when_it_is_due(summer_time_ends: float) -> None:
