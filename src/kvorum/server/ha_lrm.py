@@ -18,16 +18,17 @@ from kvorum.store import Store
 async def running(store: Store, paths: Paths) -> AsyncIterator[None]:
     """Keep this node's lease and watchdog while the context is open.
 
+    If the work fails, the daemon ends and leaves the watchdog armed. systemd restarts it, and the new process
+    takes over as after a kill.
+
     The environment variable ``WATCHDOG_DEVICE`` overrides the watchdog device.
     """
     lrm = Lrm(store, paths, watchdog=os.environ.get("WATCHDOG_DEVICE", DEVICE))
-    async with listening(lrm, paths.run):
-        work = asyncio.create_task(lrm.run(), name="pve-ha-lrm")
-        try:
-            yield
-            await lrm.leave()
-        finally:
-            work.cancel()
+    async with listening(lrm, paths.run), asyncio.TaskGroup() as group:
+        work = group.create_task(lrm.run(), name="pve-ha-lrm")
+        yield
+        await lrm.leave()
+        work.cancel()
 
 
 if __name__ == "__main__":

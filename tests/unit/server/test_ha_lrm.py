@@ -1,0 +1,56 @@
+"""Tests the process of pve-ha-lrm."""
+
+import asyncio
+from pathlib import Path
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from kvorum.core.paths import Paths
+from kvorum.ha.daemons.lrm import Lrm
+from kvorum.ha.daemons.watchdog import Watchdog
+from kvorum.server import ha_lrm
+from kvorum.store.memory import MemoryStore
+
+
+@pytest.fixture
+def paths(tmp_path: Path) -> Paths:
+    made = Paths.under(tmp_path)
+    for folder in (made.run, made.state):
+        folder.mkdir(parents=True, exist_ok=True)
+    return made
+
+
+async def test_the_daemon_ends_with_an_armed_watchdog_when_its_work_fails(
+    paths: Paths, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    watchdog, leave = Mock(Watchdog), AsyncMock()
+
+    def fail(self: Lrm) -> bool:
+        self._guard.watchdog = watchdog
+        raise RuntimeError("nobody foresaw this")
+
+    monkeypatch.setattr(Lrm, "_awake", fail)
+    monkeypatch.setattr(Lrm, "leave", leave)
+    with pytest.raises(ExceptionGroup) as caught:
+        async with asyncio.timeout(5), ha_lrm.running(MemoryStore("n1"), paths):
+            await asyncio.Event().wait()
+    assert caught.group_contains(RuntimeError)
+    assert [name for name, *_ in watchdog.method_calls] == ["leave_armed"]
+    leave.assert_not_called()
+
+
+async def test_the_daemon_leaves_in_order_when_it_is_stopped(
+    paths: Paths, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    working, leave = asyncio.Event(), AsyncMock()
+
+    async def work(self: Lrm) -> None:
+        working.set()
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(Lrm, "run", work)
+    monkeypatch.setattr(Lrm, "leave", leave)
+    async with ha_lrm.running(MemoryStore("n1"), paths):
+        await working.wait()
+    leave.assert_awaited_once()
