@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import msgspec
 
 import kvorum
-from kvorum.core.errors import Conflict
+from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.features import (
     RECORD,
     Advertised,
+    Feature,
     NodeVersion,
     NodeVersions,
     keeper,
@@ -20,6 +23,9 @@ from kvorum.core.features import (
 from kvorum.store.api import Expect, Operation, Store, Write
 from kvorum.store.fuse.corosync_conf import PATH as CONFIGURATION
 
+REPORT_S = 10.0
+"""How long a node that has just joined may take to publish its version."""
+
 
 def node_versions(store: Store) -> NodeVersions:
     """Returns each node's version and features: as published, or else from its saved version.json."""
@@ -30,6 +36,16 @@ def node_versions(store: Store) -> NodeVersions:
             for member in sorted(store.membership.members, key=lambda member: member.name)
         )
     )
+
+
+async def need_feature(store: Store, feature: Feature) -> None:
+    """Raise ``KvorumError`` if a node lacks a feature. Waits for online nodes whose version is unknown."""
+    loop = asyncio.get_running_loop()
+    until = loop.time() + REPORT_S
+    while older := (versions := node_versions(store)).wanting(feature):
+        if loop.time() >= until or all(each.told.version for each in versions.nodes if each.online):
+            raise KvorumError(older)
+        await asyncio.sleep(0.1)  # the store has no event for published values
 
 
 async def keep_notes(store: Store) -> None:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from stand_ins import Everything
 
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
-from kvorum.core.features import Advertised, note, note_path, own
+from kvorum.core.features import Advertised, NodeVersion, NodeVersions, note, note_path, own
 from kvorum.core.paths import Paths
 from kvorum.guests import config_path
 from kvorum.guests.status.statistics import KEY as GUESTS_TOLD
@@ -147,6 +147,18 @@ async def test_a_node_of_an_older_version_is_named(api: Api) -> None:
     await api.store.write(note_path("n3"), note(Advertised("0.1.0")))
     with pytest.raises(KvorumError, match=r"needs Kvorum 0\.2 on all nodes; n3 has 0\.1\.0"):
         await api("POST", "resources", sid="100")
+
+
+async def test_a_new_resource_waits_for_the_version_of_a_node_that_has_just_joined(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    reports = iter([Advertised(), own("0.2.0")])
+    monkeypatch.setattr(
+        "kvorum.store.node_versions.node_versions",
+        lambda store: NodeVersions([NodeVersion("n2", True, next(reports))]),
+    )
+    await api("POST", "resources", sid="100")
+    assert next(reports, None) is None and "vm: 100" in api.text("ha/resources.cfg")
 
 
 async def test_a_strict_rule_makes_room_for_a_storage_that_few_nodes_have(api: Api) -> None:

@@ -53,7 +53,9 @@ async def ctx(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Context:
     await store.write("nodes/n1/qemu-server/101.conf", "scsi0: here:101/vm-101-disk-0.qcow2,size=1G\n")
     services = Services()
     services.add(Storages, Storages(store, Paths.under(tmp_path)))
-    monkeypatch.setattr(jobs, "node_versions", lambda store: SimpleNamespace(wanting=lambda feature: ""))
+    monkeypatch.setattr(
+        "kvorum.store.node_versions.node_versions", lambda store: SimpleNamespace(wanting=lambda feature: "")
+    )
     return Context(store, services, Identity("root@pam"), AccessAuthority(store))
 
 
@@ -85,7 +87,8 @@ async def test_a_new_job_waits_for_the_version_of_a_node_that_has_just_joined(
 ) -> None:
     reports = iter([Advertised(), own("0.2.0")])
     monkeypatch.setattr(
-        jobs, "node_versions", lambda store: NodeVersions([NodeVersion("n2", True, next(reports))])
+        "kvorum.store.node_versions.node_versions",
+        lambda store: NodeVersions([NodeVersion("n2", True, next(reports))]),
     )
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2"))
     assert "local: 100-0" in text(ctx)

@@ -32,7 +32,7 @@ from kvorum.ha.methods.models import (
 )
 from kvorum.interface import Boolean, Command, Context, NoParameters, Parameters, method
 from kvorum.storage import Storages
-from kvorum.store.node_versions import node_versions
+from kvorum.store.node_versions import need_feature
 
 _PATH = "/cluster/ha/resources/{sid}"
 _SETTINGS = ("state", "group", "max_restart", "max_relocate", "failback", "comment")
@@ -124,9 +124,8 @@ async def create(ctx: Context, p: Create) -> Added | None:
     store, (type, _, id) = ctx.store, p.sid.partition(":")
     if p.type not in (None, type):
         raise ParameterError({"type": f"'{p.sid}' is not a resource of type '{p.type}'"})
+    await need_feature(store, HIGH_AVAILABILITY)
     check_guests(store, [p.sid], "sid")
-    if older := node_versions(store).wanting(HIGH_AVAILABILITY):
-        raise KvorumError(older)
     given = {"state": p.state, **settings(p, *_SETTINGS)}
     home = owners(store.guests())[int(id)]
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
 from collections.abc import Callable
 from typing import Annotated, Literal
@@ -30,11 +29,9 @@ from kvorum.replication.source import replicated
 from kvorum.storage import Storages
 from kvorum.store import Expect, Store, Write
 from kvorum.store.api import expect_digest
-from kvorum.store.node_versions import node_versions
+from kvorum.store.node_versions import need_feature
 
 Row = dict[str, object]
-REPORT_S = 10.0
-"""How long a node that has just joined may take to publish its version."""
 _FLAGS = ("disable",)
 _REMOVABLE = {"schedule", "rate", "points", "boot-test", "disable", "comment", "source", "remove_job"}
 
@@ -137,7 +134,7 @@ async def create(ctx: Context, p: CreateParameters) -> None:
     """Create a new replication job."""
     store, vmid = ctx.store, int(p.id.partition("-")[0])
     _check_right(ctx, vmid)
-    await _check_versions(store)
+    await need_feature(store, REPLICATION)
     if p.id in jobs(store):
         raise ParameterError({"id": f"replication job '{p.id}' already exists; choose another number"})
     if other := next((j for j in jobs(store).values() if (j.vmid, j.target) == (vmid, p.target)), None):
@@ -251,16 +248,6 @@ def _settings(p: CreateParameters | UpdateParameters) -> dict[str, str]:
 def _check_right(ctx: Context, vmid: int) -> None:
     if not ctx.allowed(f"/vms/{vmid}", "VM.Replicate"):
         raise PermissionDenied(f"Permission check failed (/vms/{vmid}, VM.Replicate)")
-
-
-async def _check_versions(store: Store) -> None:
-    """Raise ``KvorumError`` if a node can't replicate. Waits for online nodes whose version is unknown."""
-    loop = asyncio.get_running_loop()
-    until = loop.time() + REPORT_S
-    while older := (versions := node_versions(store)).wanting(REPLICATION):
-        if loop.time() >= until or all(each.told.version for each in versions.nodes if each.online):
-            raise KvorumError(older)
-        await asyncio.sleep(0.1)  # the store has no event for published values
 
 
 def _check_disks(ctx: Context, vmid: int, home: str, target: str) -> None:
