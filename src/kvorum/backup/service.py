@@ -46,6 +46,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     tests = RestoreTests(manager, storages, restores, removal, paths.state / "restore-tests")
     services.add(RestoreTests, tests)
     holds = Holds(manager, storages, paths.state / "backups")
+    services.add(Holds, holds)
     backups = GuestBackups(manager, storages, services.get(PointsInTime), holds)
     notifier, conditions = services.find(Notifier), services.find(Conditions)
     defaults = DefaultsFile()

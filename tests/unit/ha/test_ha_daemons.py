@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from msgspec import structs
@@ -48,11 +49,18 @@ class FakeGuests:
         self.on: set[int] = set()
         self.starts = 0
         self.fails = False
+        self.held = False
+        self.refusals = 0
+        """How often HA has found a guest held."""
         self.replicated: list[int] = []
         self._callbacks: list[Callable[[], None]] = []
 
     def running(self) -> frozenset[int]:
         return frozenset(self.on)
+
+    def busy(self, vmid: int) -> bool:
+        self.refusals += self.held
+        return self.held
 
     def on_change(self, callback: Callable[[], None]) -> None:
         self._callbacks.append(callback)
@@ -296,6 +304,40 @@ async def test_a_guest_that_never_starts_is_given_up_until_it_is_disabled(world:
         await until(lambda: any("stops trying" in line for line in world.log))
         await world.configure("vm: 100\n\tstate disabled\n")
         await until(lambda: world.state() is State.STOPPED)
+
+
+async def test_a_start_waits_for_the_operation_that_holds_the_guest(world: World, monkeypatch: Patch) -> None:
+    monkeypatch.setattr(agent_module, "AGAIN_S", 0.01)
+    world.guests.held = True
+    async with world.running():
+        await world.configure("vm: 100\n")
+        await until(lambda: world.guests.refusals > 2 or world.guests.starts > 0)
+        assert world.guests.starts == 0
+        world.guests.held = False
+        await until(lambda: world.guests.on == {100})
+
+
+@pytest.mark.parametrize("other", ["holds it", "has started it"])
+async def test_a_start_that_another_operation_overtakes_has_not_failed(
+    world: World, monkeypatch: Patch, other: str
+) -> None:
+    async def overtaken(vmid: int, log: TaskLog) -> None:
+        world.guests.held = other == "holds it"
+        world.guests.change(vmid, other == "has started it")
+        raise KvorumError("another operation was first")
+
+    finish = Mock(wraps=agent_module.decisions.finish)
+    monkeypatch.setattr(agent_module, "AGAIN_S", 0.01)
+    monkeypatch.setattr(agent_module.decisions, "finish", finish)
+    monkeypatch.setattr(world.guests, "start", overtaken)
+    async with world.running():
+        await world.configure("vm: 100\n\tmax_restart 0\n\tmax_relocate 0\n")
+        await until(lambda: world.guests.refusals > 2 or bool(world.guests.on) or finish.called)
+        world.guests.change(100, True)
+        await until(
+            lambda: world.state() is State.ERROR or read_status(world.store).resources["vm:100"].running
+        )
+    finish.assert_not_called()
 
 
 async def test_a_node_that_is_switched_off_replicates_its_guests_once_more(

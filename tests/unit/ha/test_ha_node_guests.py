@@ -9,6 +9,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from stand_ins import Lines
 
+from kvorum.backup.vzdump.hold import Holds
 from kvorum.core.paths import Paths
 from kvorum.guests import GuestManager, config_path
 from kvorum.guests.migration import departure, source
@@ -44,3 +45,19 @@ async def test_a_migration_follows_the_options_of_the_cluster_and_the_storages(
     await NodeGuests(services).migrate(100, "n2", Lines())
     options = migration.call_args.args[1]
     assert (options.network, options.secure, options.rate_kib_s) == ("198.51.100.0/24", False, rate)
+
+
+async def test_a_guest_is_busy_during_an_operation_but_not_by_a_stale_lock(tmp_path: Path) -> None:
+    store, services = MemoryStore("n1"), Services()
+    await store.write(config_path("n1", 100), "memory: 64\n")
+    await store.write(config_path("n1", 101), "lock: backup\n")
+    manager = GuestManager(store, SimpleNamespace(resources=PlainHostResources()))  # type: ignore[arg-type]
+    holds = Holds(manager, Storages(store, Paths.under(tmp_path)), tmp_path / "backups")
+    services.add(GuestManager, manager)
+    services.add(Holds, holds)
+    guests = NodeGuests(services)
+    async with manager.exclusive(100, "rollback"):
+        assert guests.busy(100)
+    async with holds.hold(100, "", "", "root@pam"):
+        assert guests.busy(100) and not guests.busy(101)
+    assert not guests.busy(100)

@@ -77,6 +77,10 @@ class Holds:
             finally:
                 await asyncio.shield(self._end(intent))
 
+    def held(self, vmid: int) -> bool:
+        """Returns whether this daemon is backing up a guest now."""
+        return any(record.vmid == vmid for record in self._intents.under_way)
+
     async def finish(self) -> None:
         """Clean up what an earlier daemon or a failure has left."""
         await self._intents.finish(self._finish)

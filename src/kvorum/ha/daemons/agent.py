@@ -47,6 +47,9 @@ class Guests(Protocol):
     def running(self) -> frozenset[int]:
         """Return the guests whose QEMU runs here."""
 
+    def busy(self, vmid: int) -> bool:
+        """Return whether an operation is at work on a guest now. A lock that was left behind is none."""
+
     def on_change(self, callback: Callable[[], None]) -> None:
         """Call ``callback`` whenever a guest starts or ends here."""
 
@@ -159,6 +162,7 @@ class GuestAgent:
         elif not self._released:
             self._released = decisions.may_disarm(running, final=bool(running) and self._is_final())
         link.send(Need(needed, runs, self._version, frozen, final=self._released))
+        self._retry_at = {sid: at for sid, at in self._retry_at.items() if at > time.monotonic()}
         # Without a lease, the observed state proves nothing, and no action is allowed.
         if not needed or self._granted():
             self._agent, jobs = decisions.plan(self._agent, status, resources, running)
@@ -187,11 +191,21 @@ class GuestAgent:
         return time.monotonic() < self._grant.until and self._version <= self._grant.version
 
     def _begin(self, job: Job, resources: Mapping[str, Resource]) -> None:
-        """Carry a job out as a task, unless there is already one for this guest."""
-        if job.sid in self._jobs or self._retry_at.get(job.sid, 0.0) > time.monotonic():
+        """Carry a job out as a task, unless there is already one for this guest, or it has to wait."""
+        if job.sid in self._jobs or job.sid in self._retry_at:
             return
-        self._retry_at.pop(job.sid, None)
+        if self._gives_way(job):
+            self._retry_at[job.sid] = time.monotonic() + AGAIN_S  # no event tells of the operation's end
+            return
         self._jobs[job.sid] = asyncio.create_task(self._carry_out(job, resources), name=f"HA: {job.sid}")
+
+    def _gives_way(self, job: Job) -> bool:
+        """Return whether the job is a start, and another operation holds the guest or has started it.
+
+        A rollback or a backup may stop a guest for a while. That is not a failed start.
+        """
+        vmid = vmid_of(job.sid)
+        return job.action is Action.START and (self._guests.busy(vmid) or vmid in self._guests.running())
 
     async def _carry_out(self, job: Job, resources: Mapping[str, Resource]) -> None:
         succeeded = False
@@ -202,7 +216,8 @@ class GuestAgent:
             log.error("%s of %s: %s", job.action, job.sid, error)
         finally:
             del self._jobs[job.sid]
-            self._agent = decisions.finish(self._agent, job, succeeded, resources)
+            if succeeded or not self._gives_way(job):
+                self._agent = decisions.finish(self._agent, job, succeeded, resources)
             if not succeeded:
                 self._retry_at[job.sid] = time.monotonic() + AGAIN_S
             self._changed.set()

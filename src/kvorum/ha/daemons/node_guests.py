@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from kvorum.backup.vzdump.hold import Holds
 from kvorum.core.errors import KvorumError
 from kvorum.guests.hibernate.state import SUSPENDED
 from kvorum.guests.lifecycle.host_boot import HostGuests
@@ -37,6 +38,11 @@ class NodeGuests:
     def running(self) -> frozenset[int]:
         """Return the guests whose QEMU runs here. A guest that is still arriving does not count."""
         return frozenset(each.vmid for each in self._manager.all_running() if not each.record.incoming)
+
+    def busy(self, vmid: int) -> bool:
+        """Return whether an operation is at work on a guest now. A lock that was left behind is none."""
+        backups = self._services.find(Holds)
+        return self._manager.held(vmid) or (backups is not None and backups.held(vmid))
 
     def on_change(self, callback: Callable[[], None]) -> None:
         """Call ``callback`` whenever a guest starts or ends here."""
