@@ -311,6 +311,35 @@ def test_a_takeover_that_arrives_late_is_refused(monkeypatch: Patch) -> None:
             takeover_delayed_by_a_partition(seed)
 
 
+def lease_returned_before_the_store(seed: int) -> None:
+    """n3 is cut off before its first lease and loses its guest. Then only its heartbeats arrive again."""
+    world = World(random.Random(seed), THREE)
+    world.run(30)
+    node = world.hosts["n3"]
+    node.stop_daemons()
+    node.running.clear()
+    node.armed, world.changed = False, world.now
+    world.run(6)
+    node.start_daemons()
+    node.tick()
+    world.side["n3"] = world.direct["n3"] = 1
+    world.reconnect()
+    world.run(30)
+    world.hosts["n1"].start_daemons()  # it forgets that n3 has been idle for a long time
+    world.run(2)
+    world.direct["n3"] = 0
+    world.run(10)
+
+
+def test_a_node_that_gets_its_lease_back_starts_nothing_by_its_old_records(monkeypatch: Patch) -> None:
+    for seed in range(6):
+        lease_returned_before_the_store(seed)
+    monkeypatch.setattr(Liveness, "_note_new_lease", lambda self, held, now: None)
+    with pytest.raises(Violation, match="starts on n3 and runs on"):
+        for seed in range(6):
+            lease_returned_before_the_store(seed)
+
+
 def wait_too_short(patch: Patch) -> None:
     patch.setattr(Timing, "fenced", property(lambda self: self.lease + self.watchdog + self.margin - 6))
 

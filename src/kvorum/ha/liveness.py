@@ -10,6 +10,9 @@
 The LRM acts only on acknowledged changes, because the store may show a change that is rolled back later.
 Before it starts, stops or moves a guest, it calls ``may_act`` with the version of what it has read. If that
 version is not proven yet, ``may_act`` asks for an empty transaction.
+
+The local store may also be out of date after a gap: a pause of the daemon, or a time without a lease. Other
+nodes may have taken guests over during the gap, so the LRM needs a new empty transaction after it.
 """
 
 from __future__ import annotations
@@ -27,8 +30,8 @@ from kvorum.ha.timing import Timing
 class Question(NamedTuple):
     """What the acknowledgement of an empty transaction would prove."""
 
-    pause: int
-    """A count of the daemon's pauses. The store's local copy has caught up after all of them."""
+    gaps: int
+    """The number of gaps so far. The store's local copy has caught up after all of them."""
     version: int
     """The store's state at this version will not be rolled back."""
     records: Mapping[str, int]
@@ -64,7 +67,7 @@ class Liveness:
         self.judge = Judge(self.ballots, timing)
         self._node, self._life, self._timing = node, life, timing
         self._echoes = Echoes(self._others(), records, now, timing.fenced)
-        self._pauses, self._proven_pauses = 1, 0
+        self._gaps, self._proven_gaps = 1, 0
         self._version = self._proven_version = 0
         self._last = now
         self.ballots.know(node, self.ballots.newest.version)
@@ -85,9 +88,11 @@ class Liveness:
         """
         timing = timing or self._timing
         if now - self._last > 2 * self._timing.interval:
-            self._pauses += 1
+            self._gaps += 1
         self._last = now
+        held = self.lease.holds(now)
         number = self.lease.send(now, timing)
+        self._note_new_lease(held, now)
         echoes = self._echoes
         version = self.ballots.newest.version
         told = dict(echoes.numbers), echoes.reports(now)
@@ -99,8 +104,15 @@ class Liveness:
         """Receive another node's heartbeat."""
         self.ballots.know(beat.node, beat.ballot)
         self._echoes.hear(beat, now)
+        held = self.lease.holds(now)
         self.lease.hear(beat)
+        self._note_new_lease(held, now)
         self.judge.hear(beat, now)
+
+    def _note_new_lease(self, held: bool, now: float) -> None:
+        """Count a gap if the lease has just begun. ``held`` is whether it held before."""
+        if not held and self.lease.holds(now):
+            self._gaps += 1
 
     def show(self, records: Mapping[str, int]) -> None:
         """Apply the fencing records that the store has now."""
@@ -114,18 +126,18 @@ class Liveness:
     def question(self) -> Question | None:
         """What an empty transaction would prove, or ``None`` if none is needed."""
         doubtful = self._echoes.doubtful
-        proven = self._proven_pauses == self._pauses and self._proven_version >= self._version
+        proven = self._proven_gaps == self._gaps and self._proven_version >= self._version
         beat = self.lease.number if self.lease.needs_device and self._echoes.confirms(self._node) else 0
         if proven and not doubtful and not beat:
             return None
-        return Question(self._pauses, self._version, doubtful, beat)
+        return Question(self._gaps, self._version, doubtful, beat)
 
     def answer(self, question: Question, version: int) -> None:
         """Record that an empty transaction was acknowledged with this version.
 
         It must have been sent after ``question`` was read.
         """
-        self._proven_pauses = max(self._proven_pauses, question.pause)
+        self._proven_gaps = max(self._proven_gaps, question.gaps)
         self._proven_version = max(self._proven_version, version)
         self._version = min(self._version, version)
         self._echoes.settle(question.records)
@@ -139,7 +151,7 @@ class Liveness:
         if version > self._proven_version:
             self._version = version
             return False
-        return self.lease.holds(now) and self._proven_pauses == self._pauses
+        return self.lease.holds(now) and self._proven_gaps == self._gaps
 
     def silent(self, node: str, members: Collection[str], now: float) -> bool:
         """Return whether a node is not a member and is silent (``Judge.silent``)."""

@@ -123,6 +123,24 @@ def test_the_lrm_acts_only_on_acknowledged_records() -> None:
     assert not one.may_act(9.0, version=5), "the daemon was paused: what it read may be old"
 
 
+@pytest.mark.parametrize("had_a_lease", [False, True])
+def test_a_node_that_gets_a_lease_reads_the_store_again(had_a_lease: bool) -> None:
+    one, two = start("n1"), start("n2")
+    if had_a_lease:
+        exchange([one, two], 1.0)
+    assert one.question is not None
+    one.answer(one.question, 5)
+    for now in range(2, 20):
+        one.beat(float(now), idle=True)
+    exchange([one, two], 20.0)
+    assert one.lease.holds(20.0)
+    assert not one.may_act(20.0, version=5), "its guests may have been taken over meanwhile"
+    assert one.question is not None
+    one.answer(one.question, 5)
+    exchange([one, two], 21.0)
+    assert one.may_act(21.0, version=5)
+
+
 def test_with_a_quorum_device_an_acknowledged_transaction_renews_the_lease_of_a_lone_node() -> None:
     one = Liveness("n1", Incarnation(1, 1), [Ballot(1, {"n1": 1, "n2": 1}, 1)], TIMING, {}, 0.0)
     for now in range(1, 30):
