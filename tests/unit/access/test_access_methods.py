@@ -576,3 +576,16 @@ async def test_a_removed_users_ticket_is_not_valid_for_a_new_user_of_that_name(w
     assert world.authentication.ticket_user(ticket) is None
     answer = await world.login("joe@pve", "correct horse")
     assert world.authentication.ticket_user(str(answer["ticket"])) == "joe@pve"
+
+
+DIRECTORY = {"type": "ldap", "server1": "127.0.0.1", "base_dn": "dc=example", "user_attr": "uid"}
+
+
+async def test_a_ticket_is_not_renewed_after_its_realm_was_deleted(world: World) -> None:
+    await world.call("POST", "/access/domains", realm="corp", **DIRECTORY)
+    await world.call("POST", "/access/users", userid="ann@corp")
+    ticket, _ = world.authentication.issue("ann@corp")
+    await world.login("ann@corp", ticket)
+    await world.call("DELETE", "/access/domains/corp")
+    with pytest.raises(AuthenticationError):
+        await world.login("ann@corp", ticket)

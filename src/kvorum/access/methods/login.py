@@ -10,6 +10,7 @@ from pydantic import Field
 
 from kvorum.access.authentication import Authentication
 from kvorum.access.authority import AccessAuthority, capabilities
+from kvorum.access.changes import read_realms
 from kvorum.access.configured_realms import known_as
 from kvorum.access.files import names
 from kvorum.access.files.names import UserId
@@ -216,6 +217,7 @@ async def _check(ctx: Context, user: str, p: Login) -> str | None:
         return None
     if p.password.startswith(_TICKET):
         if authentication.ticket_user(p.password) == user:
+            _require_active(ctx, user)
             return None
         if not authentication.is_former_root_ticket(p.password, user):
             raise AuthenticationError(FAILURE)
@@ -230,7 +232,9 @@ async def _check(ctx: Context, user: str, p: Login) -> str | None:
 
 
 def _require_active(ctx: Context, user: str) -> None:
-    if not ctx.service(AccessAuthority).active(user):
+    """Raise ``AuthenticationError`` if the user is disabled or has expired, or its realm was deleted."""
+    realm = user.rpartition("@")[2]
+    if not ctx.service(AccessAuthority).active(user) or realm not in read_realms(ctx.store).realms:
         raise AuthenticationError(FAILURE)
 
 
