@@ -589,3 +589,15 @@ async def test_a_ticket_is_not_renewed_after_its_realm_was_deleted(world: World)
     await world.call("DELETE", "/access/domains/corp")
     with pytest.raises(AuthenticationError):
         await world.login("ann@corp", ticket)
+
+
+async def test_a_token_can_not_make_or_change_tokens_of_its_own_user(world: World) -> None:
+    await world.call("POST", "/access/users", userid="ann@pve")
+    await world.call("POST", "/access/users/joe@pve/token/ci")
+    await world.call("PUT", "/access/acl", path="/", roles="Administrator", users="joe@pve")
+    await world.call("PUT", "/access/acl", path="/access", roles="PVEUserAdmin", tokens="joe@pve!ci")
+    token = Identity("joe@pve", token="ci")
+    for verb, name in (("POST", "full"), ("PUT", "ci")):
+        with pytest.raises(PermissionDenied, match="log in as 'joe@pve'"):
+            await world.call(verb, f"/access/users/joe@pve/token/{name}", token, privsep=0)
+    await world.call("POST", "/access/users/ann@pve/token/hers", token)

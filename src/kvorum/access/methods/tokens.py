@@ -14,7 +14,7 @@ from kvorum.access.files.names import TokenName
 from kvorum.access.files.secrets_cfg import hashed
 from kvorum.access.files.user_cfg import Token
 from kvorum.access.methods.users import Text, TokenRow, UserPath, require_root_for_root, token_row
-from kvorum.core.errors import Conflict, ParameterError
+from kvorum.core.errors import Conflict, ParameterError, PermissionDenied
 from kvorum.interface import AnyOf, Boolean, Command, Context, OwnUser, UserPrivilege, method
 
 _PERMISSION = AnyOf((OwnUser(), UserPrivilege("User.Modify")))
@@ -79,6 +79,7 @@ async def read_token(ctx: Context, p: TokenPath) -> dict[str, object]:
 async def create_token(ctx: Context, p: NewToken) -> dict[str, object]:
     """Generate a new API token for a specific user. The value is shown once and kept only as a hash."""
     require_root_for_root(ctx, p.userid)
+    _refuse_own_token(ctx, p.userid)
     name, secret = f"{p.userid}!{p.tokenid}", str(uuid.uuid4())
 
     def edit(draft: Draft) -> Token:
@@ -103,6 +104,7 @@ async def create_token(ctx: Context, p: NewToken) -> dict[str, object]:
 async def update_token(ctx: Context, p: ChangedToken) -> dict[str, object]:
     """Update API token for a specific user."""
     require_root_for_root(ctx, p.userid)
+    _refuse_own_token(ctx, p.userid)
     deleted, given = names.each(p.delete), p.given()
     for name in deleted:
         if name not in ("comment", "expire", "privsep"):
@@ -136,6 +138,15 @@ async def delete_token(ctx: Context, p: TokenPath) -> None:
         draft.tokens = draft.tokens.without(f"{p.userid}!{p.tokenid}")
 
     await change(ctx.store, edit, who=ctx.identity.name)
+
+
+def _refuse_own_token(ctx: Context, user: str) -> None:
+    """Raise ``PermissionDenied`` if the caller is a token of ``user``.
+
+    Otherwise, it could escape its privilege separation and its expiry.
+    """
+    if ctx.identity.token is not None and ctx.identity.user == user:
+        raise PermissionDenied(f"a token can't create or change tokens of its own user; log in as '{user}'")
 
 
 def _info(token: Token) -> dict[str, object]:
