@@ -601,3 +601,16 @@ async def test_a_token_can_not_make_or_change_tokens_of_its_own_user(world: Worl
         with pytest.raises(PermissionDenied, match="log in as 'joe@pve'"):
             await world.call(verb, f"/access/users/joe@pve/token/{name}", token, privsep=0)
     await world.call("POST", "/access/users/ann@pve/token/hers", token)
+
+
+async def test_a_group_manager_does_not_remove_a_user_from_other_groups(world: World) -> None:
+    for group in ("customers", "former", "admins"):
+        await world.call("POST", "/access/groups", groupid=group)
+    for group in ("customers", "former"):
+        path = f"/access/groups/{group}"
+        await world.call("PUT", "/access/acl", path=path, roles="PVEUserAdmin", users="joe@pve")
+    await world.call("POST", "/access/users", userid="ann@pve", groups="customers,admins")
+    await world.call("PUT", "/access/users/ann@pve", JOE, groups="former")
+    assert world.authority.groups("ann@pve") == {"former", "admins"}
+    await world.call("PUT", "/access/users/ann@pve", groups="")
+    assert world.authority.groups("ann@pve") == set()

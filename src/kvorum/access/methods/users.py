@@ -163,6 +163,10 @@ def _may_see(ctx: Context, path: str) -> bool:
     return ctx.allowed(path, "User.Modify") or ctx.allowed(path, "Sys.Audit")
 
 
+def _manages(ctx: Context, group: str) -> bool:
+    return any(ctx.allowed(path, "User.Modify") for path in ("/access/groups", f"/access/groups/{group}"))
+
+
 def _attributes(user: User) -> dict[str, object]:
     texts = ("firstname", "lastname", "email", "comment", "keys")
     shown = {name: text for name in texts if (text := getattr(user, name))}
@@ -222,7 +226,7 @@ async def read_user(ctx: Context, p: UserPath) -> dict[str, object]:
     commands=(Command("pveum user modify", "userid", aliases=("pveum usermod",)),),
 )
 async def update_user(ctx: Context, p: ChangedUser) -> None:
-    """Update user configuration."""
+    """Update user configuration. The user stays in the groups that the caller does not manage."""
     require_root_for_root(ctx, p.userid)
     if p.append and p.groups is None:
         raise ParameterError({"append": "needs 'groups'"})
@@ -230,7 +234,8 @@ async def update_user(ctx: Context, p: ChangedUser) -> None:
     def edit(draft: Draft) -> None:
         users = edits.update_user(draft.users, p.userid, p.given())
         if p.groups is not None:
-            users = edits.set_groups(users, p.userid, names.each(p.groups), append=p.append)
+            kept = [group for group in users.groups_of(p.userid) if not _manages(ctx, group)]
+            users = edits.set_groups(users, p.userid, [*names.each(p.groups), *kept], append=p.append)
         draft.users = users
 
     await change(ctx.store, edit, who=ctx.identity.name)
