@@ -614,3 +614,14 @@ async def test_a_group_manager_does_not_remove_a_user_from_other_groups(world: W
     assert world.authority.groups("ann@pve") == {"former", "admins"}
     await world.call("PUT", "/access/users/ann@pve", groups="")
     assert world.authority.groups("ann@pve") == set()
+
+
+@pytest.mark.parametrize(
+    ("settings", "verify"),
+    [({"mode": "ldaps"}, 1), ({"mode": "ldap+starttls"}, 1), ({"secure": 1}, 1), ({"verify": 0}, 0)],
+)
+async def test_a_new_realm_checks_the_certificate_unless_told_not_to(
+    world: World, settings: dict[str, object], verify: int
+) -> None:
+    await world.call("POST", "/access/domains", realm="corp", **DIRECTORY, **settings)
+    assert f"verify {verify}" in text(world, "domains.cfg")

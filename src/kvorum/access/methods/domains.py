@@ -15,7 +15,6 @@ from kvorum.access.directory.sync import SyncOptions, synchronize
 from kvorum.access.files import domains_cfg, names
 from kvorum.access.files.domains_cfg import BUILT_IN, RealmEntry
 from kvorum.access.methods.realm_settings import (
-    ENCRYPTED,
     REQUIRED,
     SECRETS,
     SETTINGS,
@@ -102,8 +101,10 @@ async def create_realm(ctx: Context, p: NewRealm) -> None:
         given["username-claim"] = p.username_claim
     if missing := [name for name in REQUIRED[p.type] if name not in given]:
         raise ParameterError(dict.fromkeys(missing, f"is required for a realm of type '{p.type}'"))
-    if p.type in DIRECTORIES and not given.keys() & {"mode", "secure"}:
-        given = {**ENCRYPTED, **given}
+    if p.type in DIRECTORIES:
+        if not given.keys() & {"mode", "secure"}:
+            given["mode"] = "ldaps"
+        given.setdefault("verify", "1")
     entry = RealmEntry(p.type, given)
     await _check(p, entry, p.secret or "")
 

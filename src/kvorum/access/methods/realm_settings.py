@@ -36,8 +36,6 @@ REQUIRED = {
     "ad": ("server1", "domain"),
     "openid": ("issuer-url", "client-id"),
 }
-ENCRYPTED = {"mode": "ldaps", "verify": "1"}
-"""The defaults of a new LDAP or AD realm, unless ``mode`` or ``secure`` is given."""
 
 _ATTRIBUTE = "^[A-Za-z][A-Za-z0-9-]*$"
 
