@@ -29,13 +29,14 @@ def read(file: File | None) -> Mapping[str, int]:
         return {}
 
 
-async def end_sessions(store: Store, user: str, *, who: str, clock: Clock = wall_clock) -> None:
-    """Invalidate all previous tickets of a user. Raises like ``Store.transact``."""
+async def end_sessions(store: Store, *users: str, who: str, clock: Clock = wall_clock) -> None:
+    """Invalidate all previous tickets of the users. Raises like ``Store.transact``."""
 
     def plan() -> tuple[list[Operation], list[Expect], None]:
         file, now = store.read(FILE), int(clock())
         oldest = now - TICKET_LIFETIME_S - 2 * CLOCK_TOLERANCE_S
-        entries = {name: ended for name, ended in read(file).items() if ended > oldest} | {user: now}
+        entries = {name: ended for name, ended in read(file).items() if ended > oldest}
+        entries |= dict.fromkeys(users, now)
         text = json.dumps(entries, indent=1, sort_keys=True) + "\n"
         return [Write.of(FILE, text)], [Expect.as_read(FILE, file)], None
 

@@ -12,6 +12,7 @@ import pytest
 import slapd
 from access_world import World
 
+from kvorum.access import sessions
 from kvorum.access.directory import client, link, realm
 from kvorum.access.directory.settings import Directory
 from kvorum.access.files.domains_cfg import RealmEntry
@@ -136,6 +137,18 @@ async def test_vanished_users_go_only_if_that_is_asked_for(world: World, server:
     with pytest.raises(KvorumError, match="the directory has no users"):
         await sync(world, remove__vanished="entry")
     assert "anna@corp" in world.authority.config.users
+
+
+async def test_a_sync_ends_the_sessions_of_the_users_that_it_removes(
+    world: World, server: slapd.Slapd
+) -> None:
+    await add(world, server)
+    for user in ("anna@corp", "old@corp", "older@corp"):
+        await world.call("POST", "/access/users", userid=user)
+    await sync(world, scope="users", remove__vanished="entry", dry__run=1)
+    assert world.store.read(sessions.FILE) is None
+    await sync(world, scope="users", remove__vanished="entry")
+    assert sessions.read(world.store.read(sessions.FILE)).keys() == {"old@corp", "older@corp"}
 
 
 async def test_names_may_ignore_upper_and_lower_case(world: World, server: slapd.Slapd) -> None:

@@ -24,6 +24,7 @@ from kvorum.access.methods.realm_settings import (
 from kvorum.access.openid.provider import Providers, require_safe
 from kvorum.access.realm_secrets import drop_secret, put_secret, secret_of
 from kvorum.access.realms import Realms
+from kvorum.access.sessions import end_sessions
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.interface import (
     AllOf,
@@ -250,14 +251,16 @@ async def sync(ctx: Context, p: Sync) -> Work:
         log.line(f"the directory has {len(found[0])} users and {len(found[1])} groups")
         lines: list[str] = []
 
-        def edit(draft: Draft) -> None:
+        def edit(draft: Draft) -> set[str]:
             lines.clear()  # the edit is repeated if someone else has changed the files in the meantime
             before = draft.users, draft.tokens, draft.factors
             synchronize(draft, p.realm, found, options, lines.append)
             if p.dry_run:
                 draft.users, draft.tokens, draft.factors = before
+            return before[0].users.keys() - draft.users.users.keys()
 
-        await change(ctx.store, edit, who=ctx.identity.name)
+        if removed := await change(ctx.store, edit, who=ctx.identity.name):
+            await end_sessions(ctx.store, *removed, who=ctx.identity.name)  # the names may be used again
         for line in lines:
             log.line(line)
         log.line("dry run: nothing was changed" if p.dry_run else f"{len(lines)} changes")
