@@ -40,6 +40,12 @@ class _Running:
     """Set at the next line, progress or end, and then replaced."""
     stopped_by: str = ""
 
+    def stop(self, by: str) -> None:
+        """Cancel the task, but only once: a second cancellation would interrupt its clean-up."""
+        if not self.stopped_by:
+            self.stopped_by = by
+            self.task.cancel()
+
 
 class TaskRunner:
     """The tasks of this daemon.
@@ -186,16 +192,14 @@ class TaskRunner:
         if running is None:
             self.find(upid)
             return
-        running.stopped_by = user
-        running.task.cancel()
+        running.stop(user)
         await self.wait(upid, STOP_TIMEOUT_S)
 
     async def shut_down(self, timeout: float = STOP_TIMEOUT_S) -> None:
         """Cancel all tasks, wait at most ``timeout`` seconds for their clean-up, and record their ends."""
         tasks = [running.task for running in self._running.values()]
         for running in self._running.values():
-            running.stopped_by = running.stopped_by or "the end of pvedaemon"
-            running.task.cancel()
+            running.stop("the end of pvedaemon")
         if tasks:
             await asyncio.wait(tasks, timeout=timeout)
         for running in self._running.values():

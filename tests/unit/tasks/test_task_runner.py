@@ -122,6 +122,31 @@ async def test_a_stopped_task_cleans_up_and_logs_the_user_who_stopped_it(
     await runner.stop(upid, "joe@pve")
 
 
+@pytest.mark.parametrize("daemon_ends", [False, True])
+async def test_a_second_stop_does_not_interrupt_the_clean_up(runner: TaskRunner, daemon_ends: bool) -> None:
+    started, cleaning, go_on, cleaned = (asyncio.Event() for _ in range(4))
+
+    async def work(log: TaskLog) -> None:
+        started.set()
+        try:
+            await asyncio.get_running_loop().create_future()
+        finally:
+            cleaning.set()
+            await go_on.wait()
+            cleaned.set()
+
+    upid = runner.start(Work("x", "", work), "root@pam")
+    async with asyncio.timeout(5), asyncio.TaskGroup() as group:
+        await started.wait()
+        group.create_task(runner.stop(upid, "joe@pve"))
+        await cleaning.wait()
+        group.create_task(runner.shut_down() if daemon_ends else runner.stop(upid, "ann@pve"))
+        await asyncio.sleep(0)
+        go_on.set()
+    assert cleaned.is_set()
+    assert runner.find(upid).status == "interrupted: stopped by joe@pve"
+
+
 async def test_a_task_stopped_before_its_first_step_ends_too(runner: TaskRunner, archive: Archive) -> None:
     upid = runner.start(Work("x", "", fine), "root@pam")
     await runner.stop(upid, "root@pam")
