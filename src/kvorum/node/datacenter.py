@@ -160,6 +160,11 @@ def next_ids(text: str) -> tuple[int, int]:
         return NEXT_ID
 
 
+def without_password(text: str) -> str:
+    """Returns the text of a datacenter.cfg without the user and the password in ``http_proxy``."""
+    return re.sub(r"(http_proxy[ \t]*:[ \t]*(?:\w+://)?).*@", r"\1", text)
+
+
 def shown(file: OptionsFile) -> dict[str, object]:
     """Returns the options for the API. Property strings become objects, and invalid ones remain text."""
     result: dict[str, object] = {}

@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 
 import kvorum
-from kvorum.node import facts, installed, network, record
+from kvorum.node import datacenter, facts, installed, network, record
 from kvorum.store import Store
 
 _FILES = ("storage.cfg", "datacenter.cfg", "corosync.conf", "replication.cfg", "jobs.cfg")
@@ -37,7 +37,8 @@ async def gather(store: Store) -> str:
     for name in _FILES:
         file = store.read(name)
         if file is not None:
-            parts.append((f"/etc/pve/{name}", file.text))
+            text = datacenter.without_password(file.text) if name == datacenter.FILE else file.text
+            parts.append((f"/etc/pve/{name}", text))
     guests = store.names(f"nodes/{store.node}/qemu-server")
     parts.append(("guests", "".join(f"{name}\n" for name in guests)))
     return "\n".join(f"==== {title} ====\n{text}" for title, text in parts)

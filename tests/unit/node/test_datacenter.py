@@ -174,3 +174,15 @@ async def test_a_change_of_a_nodes_options_does_not_undo_a_simultaneous_one(
     with pytest.raises(Conflict):
         await status.set_config(ctx, Config(node="n1", wakeonlan="02:00:5E:00:53:01"))
     assert (await status.read_config(ctx, ConfigQuestion(node="n1")))["description"] == "Rack 7\n"
+
+
+async def test_an_auditor_does_not_see_the_password_of_the_proxy() -> None:
+    auditor, admin = context(None, "/ Sys.Audit"), context()
+    for ctx in (auditor, admin):
+        await ctx.store.write(
+            "datacenter.cfg", "http_proxy: http://bob:se@cret@proxy:3128\nemail_from: a@b\n"
+        )
+    told = await status.node_report(auditor, NodePath(node="n1"))
+    assert "cret" not in told and "http_proxy: http://proxy:3128\nemail_from: a@b\n" in told
+    assert (await datacenter.read_options(auditor, NoParameters()))["http_proxy"] == "http://proxy:3128"
+    assert "se@cret" in str(await datacenter.read_options(admin, NoParameters()))

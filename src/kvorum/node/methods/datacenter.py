@@ -110,7 +110,10 @@ class Options(Parameters):
 async def read_options(ctx: Context, p: NoParameters) -> Row:
     """Get datacenter options. Without 'Sys.Audit' on '/' not all options are returned."""
     file = ctx.store.read(datacenter.FILE)
-    shown = datacenter.shown(OptionsFile.parse(file.text if file else ""))
+    text = file.text if file else ""
+    if not ctx.allowed("/", "Sys.Modify"):
+        text = datacenter.without_password(text)
+    shown = datacenter.shown(OptionsFile.parse(text))
     if not ctx.allowed("/", "Sys.Audit"):
         return {key: value for key, value in shown.items() if key in datacenter.FOR_ALL}
     return shown
