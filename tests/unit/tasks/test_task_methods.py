@@ -1,0 +1,52 @@
+"""Tests who may list and open which tasks."""
+
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from kvorum.access import AccessAuthority
+from kvorum.core.errors import PermissionDenied
+from kvorum.interface import Context, Identity, NoParameters, Services, TaskLog, Work
+from kvorum.store.memory import MemoryStore
+from kvorum.tasks import TaskRunner, methods
+from kvorum.tasks.archive import Archive
+from kvorum.tasks.cluster_tasks import KEY
+from kvorum.tasks.record import row
+
+
+async def nothing(log: TaskLog) -> None:
+    pass
+
+
+@pytest.mark.parametrize(
+    ("caller", "owners"),
+    [
+        (Identity("joe@pve"), {"joe@pve", "joe@pve!ci", "joe@pve!other"}),
+        (Identity("joe@pve", token="ci"), {"joe@pve!ci"}),
+    ],
+)
+async def test_a_user_owns_the_tasks_of_its_tokens_and_a_token_only_its_own(
+    tmp_path: Path, caller: Identity, owners: set[str]
+) -> None:
+    store, services = MemoryStore("n1"), Services()
+    runner = TaskRunner(lambda: "n1", Archive(tmp_path))
+    runner.recover()
+    services.add(TaskRunner, runner)
+    ctx = Context(store, services, caller, AccessAuthority(store))
+    users = ("joe@pve", "joe@pve!ci", "joe@pve!other", "ann@pve")
+    upids = {user: runner.start(Work("x", "", nothing), user) for user in users}
+    rows = [row(await runner.wait(upid, 5)) for upid in upids.values()]
+    await store.publish(KEY, msgspec.json.encode(rows), 60)
+    own = {upids[user] for user in owners}
+
+    assert {r["upid"] for r in await methods.cluster_tasks(ctx, NoParameters())} == own
+    assert (await methods.node_tasks(ctx, methods.TaskList(node="n1"))).total == len(own)
+    for upid in upids.values():
+        path = methods.TaskPath(node="n1", upid=upid)
+        for call in (methods.task_status, methods.stop_task):
+            if upid in own:
+                await call(ctx, path)
+            else:
+                with pytest.raises(PermissionDenied):
+                    await call(ctx, path)
