@@ -9,9 +9,46 @@ import signal
 from collections.abc import Callable, Mapping
 from types import MappingProxyType
 
+LAST_OUTPUT_S = 1.0
+"""Seconds for which output is still passed on after a script has ended, such as that of its ``tee``."""
+
 
 class ScriptFailed(Exception):
     """A script can't be run, or has failed. The text has the reason."""
+
+
+class _Script(asyncio.SubprocessProtocol):
+    """The output and the end of a script.
+
+    ``asyncio.subprocess.Process`` would also wait for background children that keep the output open. Here,
+    their later output is read and dropped, so that they neither block nor get a SIGPIPE.
+    """
+
+    def __init__(self) -> None:
+        self.output = asyncio.StreamReader()
+        self.exited = asyncio.Event()
+        self._listening = True
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = transport
+
+    def pipe_data_received(self, fd: int, data: bytes) -> None:
+        if self._listening:
+            self.output.feed_data(data)
+
+    def pipe_connection_lost(self, fd: int, exc: Exception | None) -> None:
+        self._end_output()
+
+    def process_exited(self) -> None:
+        self.exited.set()
+        asyncio.get_running_loop().call_later(LAST_OUTPUT_S, self._end_output)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._transport.close()
+
+    def _end_output(self) -> None:
+        self._listening = False
+        self.output.feed_eof()
 
 
 async def run(
@@ -23,12 +60,12 @@ async def run(
 ) -> None:
     """Run a script, and call ``say`` with each line of its output. ``environment`` has further variables.
 
-    After the deadline or a cancellation, the script is killed with the processes that it has started. Raises
-    ``ScriptFailed``.
+    After the deadline or a cancellation, the script is killed with the processes that it has started. If it
+    ends by itself, they keep running. Raises ``ScriptFailed``.
     """
     try:
-        process = await asyncio.create_subprocess_exec(
-            path, *words,
+        process, script = await asyncio.get_running_loop().subprocess_exec(
+            _Script, path, *words,
             stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT, start_new_session=True,
             env={**os.environ, **environment},
@@ -37,20 +74,20 @@ async def run(
         raise ScriptFailed(
             f"'{path}' can't be run: {error.strerror}; make it executable with chmod +x"
         ) from error
-    assert process.stdout is not None
     try:
         async with asyncio.timeout(deadline_s):
-            async for raw in process.stdout:
+            async for raw in script.output:
                 say(raw.decode(errors="replace").rstrip())
-            code = await process.wait()
+            await script.exited.wait()
     except TimeoutError:
         raise ScriptFailed(f"the script did not end within {deadline_s:g} s and was killed") from None
     except ValueError as error:
         raise ScriptFailed("the script printed a line that is too long") from error
     finally:
-        if process.returncode is None:
+        if process.get_returncode() is None:
             with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-            await process.wait()
-    if code:
+                os.killpg(process.get_pid(), signal.SIGKILL)
+            await script.exited.wait()
+            process.close()
+    if code := process.get_returncode():
         raise ScriptFailed(f"the script failed with exit code {code}")

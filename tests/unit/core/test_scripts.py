@@ -1,0 +1,45 @@
+"""Tests how an administrator's script is run."""
+
+import asyncio
+import os
+from pathlib import Path
+
+import pytest
+
+from kvorum.core import scripts
+
+
+def open_files() -> int:
+    return len(list(Path("/proc/self/fd").iterdir()))
+
+
+async def test_a_script_ends_although_its_background_child_keeps_the_output_open(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(scripts, "LAST_OUTPUT_S", 0.01)
+    gate, mark = tmp_path / "gate", tmp_path / "mark"
+    os.mkfifo(gate)
+    descriptors = open_files()
+    lines: list[str] = []
+    script = f"(read word < {gate}; echo late; touch {mark}) & echo one; printf two"
+    try:
+        await scripts.run("/bin/sh", "-c", script, say=lines.append, deadline_s=5)
+    finally:
+        await asyncio.to_thread(gate.write_text, "go\n")
+    async with asyncio.timeout(5):  # the child may still print, and the pipe is closed after its end
+        while not mark.exists() or open_files() > descriptors:
+            await asyncio.sleep(0.01)
+    assert lines == ["one", "two"]
+
+
+@pytest.mark.parametrize(
+    ("script", "deadline_s", "reason"),
+    [
+        ("exit 3", 5, "exit code 3"),
+        ("sleep 60", 0.01, "was killed"),
+        ("head -c 100000 /dev/zero; sleep 60", 5, "too long"),
+    ],
+)
+async def test_a_failure_has_its_reason(script: str, deadline_s: float, reason: str) -> None:
+    with pytest.raises(scripts.ScriptFailed, match=reason):
+        await scripts.run("/bin/sh", "-c", script, say=print, deadline_s=deadline_s)
