@@ -34,8 +34,9 @@ def main(prog: str | None = None, argv: Sequence[str] | None = None) -> int:
     words = list(sys.argv[1:] if argv is None else argv)
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="replace")  # for characters that the terminal's encoding lacks
+    command = _Run(program, words)
     try:
-        return _Run(program, words).run()
+        return command.run()
     except UsageFailure as failure:
         print(failure, file=sys.stderr)
         print(_usage_after(program, failure.about), file=sys.stderr, end="")
@@ -48,7 +49,10 @@ def main(prog: str | None = None, argv: Sequence[str] | None = None) -> int:
         return CommandFailure.exit_status
     except BrokenPipeError:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        return 0
+        if not command.started_task:
+            return 0  # as in ``qm list | head``
+        print("the output is incomplete: its pipe was closed; a running task continues", file=sys.stderr)
+        return CommandFailure.exit_status
     except KeyboardInterrupt:
         return 130
     except OSError as error:
@@ -90,6 +94,7 @@ class _Run:
     def __init__(self, program: str, words: list[str]) -> None:
         self._program = program
         self._words = words
+        self.started_task = False
 
     def run(self) -> int:
         words = self._words
@@ -215,6 +220,7 @@ class _Run:
         if entry.method.task and isinstance(answer, str) and answer.startswith("UPID:"):
             from kvorum.cli.follow import follow
 
+            self.started_task = True
             if self._program != "pvesh" or shown.format == "text":
                 return follow(client, answer, quiet=shown.quiet, lines=lines)
             # Programs read the answer from stdout, so the task's lines go to stderr.

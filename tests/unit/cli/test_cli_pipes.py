@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import os
 from pathlib import Path
 
 import pytest
@@ -70,6 +71,24 @@ def test_a_backup_to_standard_output_fails_if_the_vm_is_on_another_node(api, cap
     api.answer(f"POST /nodes/{local_node()}/vzdump", "OK")
     assert main("vzdump", ["100", "--stdout"]) == CommandFailure.exit_status
     assert "no backup of VM 100" in capsys.readouterr().err
+
+
+def test_a_closed_pipe_fails_a_backup_but_not_a_list(api, capsys, monkeypatch) -> None:
+    def follow(*_: object, **__: object) -> int:
+        (Path(dict(api.asked[-1][2])["dumpdir"]) / "vzdump-qemu-100.vma").write_bytes(b"backup")
+        return 0
+
+    monkeypatch.setattr("kvorum.cli.follow.follow", follow)
+    api.answer(f"POST /nodes/{local_node()}/vzdump", "UPID:n1:1:1:1:vzdump:100:root@pam:")
+    api.answer("GET /access/users", [{"userid": "a@pve"}])
+    for line, status in (("pveum user list", 0), ("vzdump 100 --stdout", CommandFailure.exit_status)):
+        reading, writing = os.pipe()
+        os.close(reading)
+        with os.fdopen(writing, "w") as pipe, monkeypatch.context() as patch:
+            patch.setattr("sys.stdout", pipe)
+            program, *words = line.split()
+            assert main(program, words) == status
+        assert ("incomplete" in capsys.readouterr().err) is bool(status)
 
 
 def test_a_list_of_vms_in_one_word_does_not_go_to_standard_output(api, capsys) -> None:
