@@ -105,6 +105,10 @@ class Identity:
         """The name in tasks and logs: ``user@realm`` or ``user@realm!token``."""
         return f"{self.user}!{self.token}" if self.token else self.user
 
+    def owns(self, name: str) -> bool:
+        """Returns whether a task of ``name`` is the caller's. A user also owns the tasks of its tokens."""
+        return self.name in (name, name.partition("!")[0])
+
 
 class Authority(Protocol):
     """Decides what a caller may do. The package ``access`` implements it."""

@@ -119,7 +119,7 @@ class TaskStatus(TypedDict):
 async def cluster_tasks(ctx: Context, p: NoParameters) -> list[TaskRow]:
     """List recent tasks (cluster wide)."""
     sees_all = ctx.allowed("/", "Sys.Audit")
-    return [r for r in cluster_rows(ctx.store) if sees_all or _owns(ctx, Upid.parse(r["upid"]))]
+    return [r for r in cluster_rows(ctx.store) if sees_all or ctx.identity.owns(Upid.parse(r["upid"]).user)]
 
 
 @method("GET", "/cluster/log", permission=LoggedIn())
@@ -166,7 +166,7 @@ async def node_tasks(ctx: Context, p: TaskList) -> Page[TaskRow]:
         statuses=p.statusfilter,
     )
     sees_all = ctx.allowed(f"/nodes/{p.node}", "Sys.Audit")
-    found = [record for record in records if wanted.fits(record) and (sees_all or _owns(ctx, record.upid))]
+    found = [record for record in records if wanted.fits(record) and (sees_all or ctx.identity.owns(record.upid.user))]
     end = p.start + p.limit if p.limit else None
     return Page([row(record) for record in found[p.start : end]], len(found))
 
@@ -255,13 +255,8 @@ def _remembered_records(ctx: Context, p: TaskList) -> list[TaskRecord]:
     return told if p.source != "active" else []
 
 
-def _owns(ctx: Context, upid: Upid) -> bool:
-    """Returns whether the task is the caller's. A user owns the tasks of its tokens, but not vice versa."""
-    return ctx.identity.name in (upid.user, upid.user.partition("!")[0])
-
-
 def _require(ctx: Context, p: TaskPath, privilege: str) -> None:
     """Raise ``PermissionDenied`` unless the caller owns the task or has the privilege on the node."""
-    if _owns(ctx, Upid.parse(p.upid)) or ctx.allowed(f"/nodes/{p.node}", privilege):
+    if ctx.identity.owns(Upid.parse(p.upid).user) or ctx.allowed(f"/nodes/{p.node}", privilege):
         return
     raise PermissionDenied(f"Permission check failed (/nodes/{p.node}, {privilege})")

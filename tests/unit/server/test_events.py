@@ -290,3 +290,20 @@ async def test_a_token_without_rights_follows_only_its_own_tasks(cluster: "Clust
         for path in (f"json/nodes/n1/tasks/{upid}/log", f"events?task={upid}"):
             async with cluster.client.get(f"{cluster.n1.url}/api2/{path}", headers=token) as answer:
                 assert answer.status == status, path
+
+
+async def test_a_token_without_rights_gets_events_only_of_its_own_tasks(cluster: "Cluster") -> None:
+    async def run(log: TaskLog) -> None:
+        log.line("one")
+
+    url = f"{cluster.n1.url}/api2/json/access/users/root@pam/token/t1"
+    async with cluster.client.post(url, headers=await cluster.login()) as answer:
+        token = {"Authorization": f"PVEAPIToken=root@pam!t1={(await answer.json())['data']['value']}"}
+    async with listening(cluster, headers=token) as stream:
+        await stream.until("hello")
+        tasks = cluster.n1.services.get(TaskRunner)
+        tasks.start(Work("qmstart", "100", run), "root@pam")
+        own = tasks.start(Work("qmstart", "101", run), "root@pam!t1")
+        while "endtime" not in (row := await stream.until("task")):
+            assert row["upid"] == own
+        assert row["upid"] == own

@@ -137,12 +137,12 @@ class Events:
         return asked.result() if asked in await until_first(asked, ending) else None
 
     def require(self, identity: Identity, right: Right) -> None:
-        """Raise ``PermissionDenied`` if the caller lacks a right. A token does not own its user's tasks."""
-        if right.user != identity.name and not self._authority.allowed(identity, right.path, right.privilege):
+        """Raise ``PermissionDenied`` if the caller lacks a right."""
+        if not self._may(identity, right):
             raise PermissionDenied(f"Permission check failed ({right.path}, {right.privilege})")
 
     def _may(self, identity: Identity, right: Right) -> bool:
-        own = right.user in (identity.user, identity.name)
+        own = identity.owns(right.user)
         return not right.path or own or self._authority.allowed(identity, right.path, right.privilege)
 
     def _begin(self, last_id: str) -> tuple[bytes, int]:

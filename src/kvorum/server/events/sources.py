@@ -17,6 +17,7 @@ import re
 from collections.abc import Callable, Mapping
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.ids import Upid
 from kvorum.interface import plain, to_json
 from kvorum.node.resource_rows import ResourceRows
 from kvorum.server.events.ring import Right, Ring
@@ -152,7 +153,7 @@ class Sources:
     def _task_rows(self) -> tuple[dict[str, bytes], dict[str, Right]]:
         found = cluster_rows(self._store)
         rows = {row["upid"]: to_json(plain(row)) for row in reversed(found)}
-        return rows, {row["upid"]: Right("/", "Sys.Audit", row["user"]) for row in found}
+        return rows, {row["upid"]: Right("/", "Sys.Audit", Upid.parse(row["upid"]).user) for row in found}
 
 
 def _right_of(name: str) -> Right:
