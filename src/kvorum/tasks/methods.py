@@ -166,7 +166,11 @@ async def node_tasks(ctx: Context, p: TaskList) -> Page[TaskRow]:
         statuses=p.statusfilter,
     )
     sees_all = ctx.allowed(f"/nodes/{p.node}", "Sys.Audit")
-    found = [record for record in records if wanted.fits(record) and (sees_all or ctx.identity.owns(record.upid.user))]
+    found = [
+        record
+        for record in records
+        if wanted.fits(record) and (sees_all or ctx.identity.owns(record.upid.user))
+    ]
     end = p.start + p.limit if p.limit else None
     return Page([row(record) for record in found[p.start : end]], len(found))
 
