@@ -17,6 +17,7 @@ from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.backup.vzdump.hold import Holds
 from kvorum.backup.vzdump.job import BackupJobs
 from kvorum.backup.vzdump.news import BackupNews
+from kvorum.core.background import keep_running
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.core.recovery import Recovery
@@ -70,8 +71,8 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
 
     scheduler = Scheduler(store, JOB_TYPE, LocalMemory(paths.state / "backup-jobs.json"), start)
     work = [
-        asyncio.create_task(recovery.run(), name="recovery of backups"),
-        asyncio.create_task(scheduler.run(), name="backup jobs"),
+        keep_running("recovery of backups", recovery.run),
+        keep_running("backup jobs", scheduler.run),
     ]
     try:
         yield

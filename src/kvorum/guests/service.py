@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import AsyncIterator, Awaitable, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager
 
+from kvorum.core.background import keep_running
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.core.recovery import Recovery
@@ -120,12 +121,17 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
         recoveries = {f"VM {guest.vmid}": _recover(manager, hibernator, points, guest) for guest in taken_up}
         recoveries["interrupted migrations to this node"] = incoming.recover(waiting)
         recoveries[_STOPPED] = recover_stopped(manager)
-        work = asyncio.create_task(_work(manager, recovery, recoveries), name="guests")
+        work = [
+            keep_running("recovery of guests", recovery.run),
+            keep_running("guests' statistics", manager.publish_forever),
+            *(asyncio.create_task(_quietly(what, each), name=what) for what, each in recoveries.items()),
+        ]
         try:
             yield
         finally:
-            work.cancel()
-            await asyncio.gather(work, return_exceptions=True)
+            for task in work:
+                task.cancel()
+            await asyncio.gather(*work, return_exceptions=True)
 
 
 async def _end_earlier_operations(
@@ -152,14 +158,6 @@ def _end_left_over() -> None:
         end(pid)
 
 
-async def _work(manager: GuestManager, recovery: Recovery, recoveries: Mapping[str, Awaitable[None]]) -> None:
-    async with asyncio.TaskGroup() as group:
-        group.create_task(recovery.run(), name="recovery of guests")
-        group.create_task(manager.publish_forever(), name="guests' statistics")
-        for what, work in recoveries.items():
-            group.create_task(_quietly(what, work))
-
-
 async def _recover(
     manager: GuestManager, hibernator: Hibernator, points: PointsInTime, guest: RunningGuest
 ) -> None:
@@ -182,6 +180,8 @@ async def _quietly(what: str, work: Awaitable[None], deadline_s: float | None = 
         log.error("%s: clean-up after the restart failed: %s", what, error)
     except TimeoutError:
         log.error("%s: clean-up after the restart takes longer than %g s", what, deadline_s)
+    except Exception:
+        log.exception("%s: clean-up after the restart failed", what)
 
 
 async def _facts(paths: Paths) -> NodeFacts:

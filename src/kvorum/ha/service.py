@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
+from kvorum.core.background import keep_running
 from kvorum.core.paths import Paths
 from kvorum.guests.high_availability import HighAvailability
 from kvorum.guests.lifecycle.host_boot import HostGuests
@@ -34,7 +34,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
 
     tasks, socket = services.get(TaskRunner), paths.run / SOCKET
     agent = GuestAgent(store, NodeGuests(services), tasks, socket, note=note)
-    work = asyncio.create_task(agent.run(), name="HA")
+    work = keep_running("HA", agent.run)
     try:
         yield
     finally:

@@ -7,6 +7,7 @@ import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
+from kvorum.core.background import keep_running
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.interface import Services
@@ -42,11 +43,11 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     services.add(NetworkChange, change)
     work = [
         asyncio.create_task(_recover_network(change), name="network"),
-        asyncio.create_task(_publish(sampler, store), name="publish node record"),
-        asyncio.create_task(_keep_notes(store), name="note nodes' versions"),
-        asyncio.create_task(recorder.run(), name="record history"),
-        asyncio.create_task(_watch_files(services, store), name="watch the cluster's files"),
-        asyncio.create_task(realm_sync.scheduler(services, store).run(), name="realm-sync jobs"),
+        keep_running("publish node record", lambda: _publish(sampler, store)),
+        keep_running("note nodes' versions", lambda: _keep_notes(store)),
+        keep_running("record history", recorder.run),
+        keep_running("watch the cluster's files", lambda: _watch_files(services, store)),
+        keep_running("realm-sync jobs", realm_sync.scheduler(services, store).run),
     ]
     try:
         yield

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from kvorum.core.background import keep_running
 from kvorum.core.paths import Paths
 from kvorum.interface import Services
 from kvorum.notifications import cluster_state
@@ -42,9 +43,9 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     services.add(Conditions, conditions)
     _register(conditions, store)
     work = [
-        asyncio.create_task(deliveries.run(), name="notifications"),
-        asyncio.create_task(conditions.run(), name="conditions of the cluster"),
-        asyncio.create_task(_watch_quorum(store, notifier), name="lost quorum"),
+        keep_running("notifications", deliveries.run),
+        keep_running("conditions of the cluster", conditions.run),
+        keep_running("lost quorum", lambda: _watch_quorum(store, notifier)),
     ]
     try:
         yield

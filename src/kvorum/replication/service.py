@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
+from kvorum.core.background import keep_running
 from kvorum.core.paths import Paths
 from kvorum.guests import GuestManager
 from kvorum.guests.migration.copies import Copies
@@ -63,9 +64,9 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
         runner.tell = tests.tell = notifier.tell
     services.add(BootTests, tests)
     works = [
-        asyncio.create_task(tests.run(), name="boot tests"),
-        asyncio.create_task(runner.run_forever(), name="replication"),
-        asyncio.create_task(failovers.run(), name="failovers"),
+        keep_running("boot tests", tests.run),
+        keep_running("replication", runner.run_forever),
+        keep_running("failovers", failovers.run),
     ]
     try:
         yield

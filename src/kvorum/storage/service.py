@@ -8,6 +8,7 @@ import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
+from kvorum.core.background import keep_running
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.interface import Services
@@ -30,7 +31,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     storages = Storages(store, paths)
     services.add(Storages, storages)
     services.add(HalfMade, HalfMade(storages, paths.state / "half-made"))
-    publishing = asyncio.create_task(_publish(storages, store), name="publish storages")
+    publishing = keep_running("publish storages", lambda: _publish(storages, store))
     try:
         yield
     finally:

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
+from kvorum.core.background import keep_running
 from kvorum.core.paths import Paths
 from kvorum.interface import Services
 from kvorum.store import ClusterLog, Severity, Store
@@ -32,8 +33,8 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     services.add(Archive, archive)
     services.add(ClusterLog, told)
     telling = [
-        asyncio.create_task(TaskNews(store, runner, changed).run(), name="publish tasks"),
-        asyncio.create_task(told.run(), name="publish the cluster's log"),
+        keep_running("publish tasks", TaskNews(store, runner, changed).run),
+        keep_running("publish the cluster's log", told.run),
     ]
     try:
         yield

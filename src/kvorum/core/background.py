@@ -1,0 +1,31 @@
+"""Runs a daemon's endless loops, and starts a loop again after an unexpected error.
+
+An asyncio task that fails ends silently. A full disk could then stop scheduled backups or replication until
+the daemon's next start.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+
+log = logging.getLogger(__name__)
+
+RESTART_S = 10.0
+"""Seconds between the failure of a loop and its next start."""
+
+
+def keep_running(name: str, loop: Callable[[], Awaitable[object]]) -> asyncio.Task[None]:
+    """Run ``loop`` in a new task until it returns or the task is cancelled. Errors are logged."""
+
+    async def run() -> None:
+        while True:
+            try:
+                await loop()
+                return
+            except Exception:
+                log.exception("'%s' failed and starts again in %g s", name, RESTART_S)
+            await asyncio.sleep(RESTART_S)
+
+    return asyncio.create_task(run(), name=name)

@@ -1,0 +1,37 @@
+"""Tests that the daemons' loops survive unexpected errors."""
+
+import asyncio
+import re
+from pathlib import Path
+
+import pytest
+
+import kvorum
+from kvorum.core import background
+
+
+async def test_a_loop_that_fails_is_logged_and_starts_again(monkeypatch, caplog) -> None:
+    monkeypatch.setattr(background, "RESTART_S", 0)
+    errors = [OSError("the disk is full"), ExceptionGroup("group", [KeyError("x")])]
+
+    async def loop() -> None:
+        if errors:
+            raise errors.pop(0)
+
+    await background.keep_running("backup jobs", loop)
+    assert errors == []
+    assert caplog.text.count("'backup jobs' failed") == 2 and "the disk is full" in caplog.text
+
+
+async def test_a_cancelled_loop_ends() -> None:
+    task = background.keep_running("waiting", asyncio.Event().wait)
+    await asyncio.sleep(0)
+    task.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await task
+
+
+def test_no_service_starts_an_unwatched_loop() -> None:
+    bare = re.compile(r"asyncio\.create_task\(.*\.(run|run_forever)\(\)")
+    services = list(Path(kvorum.__file__).parent.glob("*/service.py"))
+    assert services and [path for path in services if bare.search(path.read_text())] == []
