@@ -6,7 +6,9 @@ import json
 
 from click.testing import CliRunner
 
+from kvorum.ha.simulate import command
 from kvorum.ha.simulate.command import ha
+from kvorum.ha.simulate.walk import Shape
 
 
 def test_random_failures_are_the_same_for_the_same_seed() -> None:
@@ -19,3 +21,11 @@ def test_random_failures_are_the_same_for_the_same_seed() -> None:
 
 def test_a_scenario_or_faults_are_needed() -> None:
     assert "--faults random" in CliRunner().invoke(ha, ["simulate"]).output
+
+
+def test_each_option_reaches_the_simulated_cluster(monkeypatch) -> None:
+    shapes = []
+    monkeypatch.setattr(command, "walk", lambda seed, seconds, shape: shapes.append(shape))
+    for option in ("--qdevice", "--fence-agents", "--replicas"):
+        CliRunner().invoke(ha, ["simulate", "--faults", "random", option])
+    assert shapes == [Shape(3, 6, device=True), Shape(3, 6, agents=True), Shape(3, 6, replicas=True)]

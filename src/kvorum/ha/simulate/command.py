@@ -67,7 +67,8 @@ def simulate(
         _print(_scenario(file).run())
         return
     try:
-        world = walk(seed, hours * 3600, Shape(nodes, 2 * nodes, qdevice, fence_agents, replicas))
+        shape = Shape(nodes, 2 * nodes, device=qdevice, agents=fence_agents, replicas=replicas)
+        world = walk(seed, hours * 3600, shape)
     except Violation as error:
         _print(error.events)
         raise click.ClickException(f"HA broke a promise: {error}") from None
