@@ -58,7 +58,7 @@ class Guard:
             self.watchdog.feed()
         except OSError as error:
             log.error("can't reset the watchdog's timer: %s", error)
-            self.watchdog = None
+            self.leave_armed()  # the device has only one opener, and the next round opens it again
         if not lease.holds(self._clock()):
             # The guests may start elsewhere before the watchdog, which was just fed, fires.
             self._reset_node("The lease ended while this daemon was paused.")
