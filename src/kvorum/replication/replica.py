@@ -137,7 +137,7 @@ def space(replica: Replica) -> dict[str, int]:
     The newest point shares all data with the volumes.
     """
     later = [each.sent for each in replica.points[1:]]
-    return {each.id: size for each, size in zip(replica.points, [*later, 0], strict=True)}
+    return {each.id: size for each, size in zip(replica.points, [*later, 0], strict=False)}
 
 
 def surplus(replica: Replica, volume: str, snapshots: Collection[str]) -> list[str]:

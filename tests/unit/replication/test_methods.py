@@ -16,6 +16,7 @@ from kvorum.core.features import RECORD, Advertised, NodeVersion, NodeVersions, 
 from kvorum.core.paths import Paths
 from kvorum.interface import Context, Identity, NoParameters, Services
 from kvorum.notifications import Event
+from kvorum.replication import replica
 from kvorum.replication.jobs import FILE
 from kvorum.replication.methods import jobs
 from kvorum.replication.methods.jobs import (
@@ -318,3 +319,7 @@ async def test_the_dirty_bitmaps_of_a_deleted_job_are_removed(ctx: Context) -> N
     await runner._settle()
     await runner._settle()
     assert forgotten == [(100, "replication-100-0")]
+
+
+def test_a_replica_without_restore_points_frees_no_space() -> None:
+    assert replica.space(replica.Replica(job="100-0", vmid=100, guest="g")) == {}
