@@ -16,6 +16,7 @@ from kvorum.cli.failures import CallRefused, DaemonSilent
 
 _CONTINUED, _TEXT, _BINARY, _CLOSE, _PING = 0x0, 0x1, 0x2, 0x8, 0x9
 _PONG = 0xA
+_SWITCHING = b"HTTP/1.1 101"
 _MAX_HEAD_BYTES = 64 << 10
 _MAX_FRAME_BYTES = 8 << 20
 _HANDSHAKE_TIMEOUT_S = 30.0
@@ -93,7 +94,8 @@ class WebSocketClient:
 
     def _opened(self) -> None:
         while b"\r\n\r\n" not in self._rest:
-            data = self._socket.recv(1 << 16)
+            # After a 101, the first frames must stay in the socket, where ``select`` sees them.
+            data = self._socket.recv(1 if _SWITCHING.startswith(self._rest[: len(_SWITCHING)]) else 1 << 16)
             if not data or len(self._rest) > _MAX_HEAD_BYTES:
                 raise DaemonSilent("pvedaemon ended during its answer; see 'systemctl status pvedaemon'")
             self._rest += data
@@ -102,7 +104,7 @@ class WebSocketClient:
         if status[1:2] != ["101"]:
             code = int(status[1]) if status[1:2] and status[1].isdigit() else 500
             raise CallRefused(code, _sentence(rest) or " ".join(status[2:]))
-        self._rest = bytearray(rest)
+        self._rest.clear()
 
     def _frame(self) -> tuple[int, bytes] | None:
         """Take the first frame; returns ``None`` while it is incomplete.

@@ -182,3 +182,20 @@ def test_the_last_output_is_shown_if_it_arrives_together_with_the_close(tmp_path
             server.sendall(b"\x82\x03bye" + b"\x88\x05\x03\xe8off")
             assert (client.receive(), client.receive(), client.reason) == ([b"bye"], None, "off")
             client.close()
+
+
+def test_a_greeting_that_arrives_with_the_handshake_is_received(tmp_path: Path) -> None:
+    def greet(listening: socket.socket) -> None:
+        with listening.accept()[0] as client:
+            client.recv(4096)
+            client.sendall(b"HTTP/1.1 101 Switching Protocols\r\n\r\n\x82\x03RFB")
+
+    with socket.socket(socket.AF_UNIX) as listening, ThreadPoolExecutor(1) as pool:
+        listening.bind(str(tmp_path / "s"))
+        listening.listen()
+        pool.submit(greet, listening)
+        console = WebSocketClient(tmp_path / "s", "/")
+        try:
+            assert console.receive() == [b"RFB"]
+        finally:
+            console.close()
