@@ -15,7 +15,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from kvorum.guests.errors import GuestError
+from kvorum.guests.errors import GuestError, QmpLate
 from kvorum.guests.qemu.qmp import Monitor
 from kvorum.interface import TaskLog
 
@@ -111,7 +111,7 @@ async def give_up(monitor: Monitor) -> None:
         status = (await monitor.execute("query-migrate")).get("status", "none")
         if status not in _ENDED and status != "none":
             await monitor.execute("migrate_cancel")
-            with contextlib.suppress(TimeoutError):
+            with contextlib.suppress(QmpLate):
                 await events.until(lambda e: e.data["status"] in _ENDED, CANCEL_DEADLINE_S)
     now = await monitor.execute("query-migrate-capabilities")
     left = [each["capability"] for each in now if each["state"] and each["capability"] in _AT_REST]
@@ -133,7 +133,7 @@ async def load(monitor: Monitor, path: Path, memory_mib: int, say: Callable[[str
         )
         try:
             end = await events.until(lambda e: e.data["status"] in _ENDED, deadline_s)
-        except TimeoutError:
+        except QmpLate:
             raise GuestError(
                 f"the memory could not be loaded within {deadline_s:g} s from '{path}'"
             ) from None
