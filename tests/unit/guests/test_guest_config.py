@@ -169,3 +169,9 @@ def test_the_firmwares_and_the_tpms_volumes_are_no_disks_of_a_bus() -> None:
     )
     assert list(config.disks) == ["efidisk0", "sata0", "tpmstate0"]
     assert (list(config.bus_disks), config.boot_devices) == (["sata0"], ("sata0",))
+
+
+@pytest.mark.parametrize("option", ["guest-fsfreeze", "freeze-fs", "freeze-fs-on-backup"])
+def test_every_spelling_turns_the_freezing_of_file_systems_off(option: str) -> None:
+    assert GuestConfig.parse(100, f"agent: 1,{option}=1\n").agent.freezes
+    assert not GuestConfig.parse(100, f"agent: 1,{option}=0\n").agent.freezes

@@ -116,7 +116,8 @@ class Agent:
         if kind not in ("virtio", "isa"):
             raise ValueError(f"type={kind}: choose virtio or isa")
         enabled = property_string.boolean(parts.get("enabled", "0"))
-        wanted = parts.get("guest-fsfreeze", parts.get("freeze-fs", "1"))
+        spellings = ("guest-fsfreeze", "freeze-fs", "freeze-fs-on-backup")
+        wanted = next((parts[key] for key in spellings if key in parts), "1")
         trims = property_string.boolean(parts.get("fstrim_cloned_disks", "0"))
         return cls(enabled, kind, enabled and property_string.boolean(wanted), enabled and trims)
 
