@@ -67,7 +67,7 @@ class ResizeParameters(GuestPath):
 
 
 class ImportParameters(GuestPath):
-    source: str = Field(description="The disk image: a path or a volume.")
+    source: str = Field(description="The path of the disk image on this node.")
     storage: StorageName = Field(description="The storage for the new disk.")
     format: str | None = Field(None, description="The format of the new disk.")
     target_disk: str | None = Field(
