@@ -36,6 +36,12 @@ async def test_a_password_is_in_its_own_file_alone_and_goes_with_the_storage(wor
     assert world.text("priv/storage/win.pw") is None
 
 
+async def test_the_mount_point_can_not_be_deleted(world: World) -> None:
+    await world.call("POST", "/storage", {**CIFS, "path": "/mnt/own"})
+    with pytest.raises(ParameterError, match="can only be set when the storage is added"):
+        await world.call("PUT", "/storage/win", {"delete": "path"})
+
+
 async def test_a_password_without_a_user_is_refused(world: World) -> None:
     nfs = {"type": "nfs", "storage": "nas", "server": "nas", "export": "/x", "password": "x"}
     for given in ({**CIFS, "username": "", "password": "x"}, nfs):

@@ -179,7 +179,7 @@ async def update(ctx: Context, p: UpdateParameters) -> Row:
     given = p.options(frozenset({"delete", "digest"}))
     changes = {key: value for key, value in given.items() if value}
     delete = (*split_list(p.delete or ""), *(key for key in given if not given[key]))
-    if fixed := sorted(_FIXED & changes.keys()):
+    if fixed := sorted(_FIXED & {*changes, *delete}):
         raise ParameterError({key: f"'{key}' can only be set when the storage is added" for key in fixed})
     if both := sorted(set(delete) & changes.keys()):
         raise ParameterError({key: f"can't delete '{key}' and set it at the same time" for key in both})
