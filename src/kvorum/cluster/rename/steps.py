@@ -150,6 +150,7 @@ async def _happened(what: Renaming, notes: dict[str, str]) -> bool:
             try:
                 await store.transact((), who="pvecm rename")  # the local copy is up to date after this
             except KvorumError:
+                await asyncio.sleep(_LOOK_EVERY_S)
                 continue
             file = store.read(CONFIGURATION)
             if file is None:
