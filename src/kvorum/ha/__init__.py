@@ -1,6 +1,7 @@
 """High availability: starts the guests of a dead node on other nodes, and never on two nodes at once.
 
-The decisions are pure: they read no clock, send nothing and write nothing. The daemons around them do:
+The decisions are pure functions: they read no clock, send nothing and write nothing. The daemons do the I/O
+and call these functions:
 
     facts = Facts(nodes, resources, constraints, scheduler, orders)
     decisions = decide(status, facts)                   # the CRM, for the whole cluster

@@ -1,10 +1,10 @@
-"""Finds out where the resources of a node go if it fails, and whether the other nodes have the capacity.
+"""Predicts where a node's resources would go if the node failed, and whether they would fit there.
 
     for found in admission(status, facts):
         for sid, lack in found.shortages.items():
             print(sid, lack.sentence)           # "vm:100 No other node has enough memory left. …"
 
-It uses the same placement as after a real failure (``placement.Board``).
+The prediction uses the same placement code as a real failover (``placement.Board``).
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class Cause(StrEnum):
     REPLICA = "replica"
     """No other node has a complete replica of the resource's disks."""
     APART = "apart"
-    """Every allowed node has a resource from which a rule keeps this one apart."""
+    """Every allowed node already has a resource that must not share a node with this one."""
     MEMORY = "memory"
 
 
@@ -52,13 +52,13 @@ class Outlook:
 
     node: str
     moves: Mapping[str, str]
-    """The new node of each resource of the failed node."""
+    """Maps the id of each resource on the failed node to its new node, if it would get one."""
     shortages: Mapping[str, Shortage]
-    """The resources that no other node can take, or only without enough free memory."""
+    """The resources that would find no node, or none with enough free memory, each with the reason."""
 
 
 def admission(status: ManagerStatus, facts: Facts) -> tuple[Outlook, ...]:
-    """Return the outlook of each node whose failure would cause a shortage."""
+    """Return an ``Outlook`` for each node with a resource that would fit nowhere else if the node failed."""
     return tuple(each for each in outlooks(status, facts) if each.shortages)
 
 
@@ -79,7 +79,10 @@ def outlook(status: ManagerStatus, facts: Facts, node: str) -> Outlook:
 
 
 def _survey(status: ManagerStatus, facts: Facts) -> tuple[Board, Mapping[str, Status]]:
-    """Return the board and the resources' records. Resources that are about to start count as started."""
+    """Return the placement board, and the status of each resource by id.
+
+    Resources that are about to start count as started.
+    """
     board, statuses = survey(status, facts)
     starting = {sid: each for sid, each in statuses.items() if each.state is State.REQUEST_START}
     for sid, each in starting.items():

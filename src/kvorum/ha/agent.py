@@ -26,9 +26,9 @@ class Policy(StrEnum):
     """What happens to the guests of a node that shuts down (``ha: shutdown_policy`` in datacenter.cfg)."""
 
     CONDITIONAL = "conditional"
-    """After a power-off, the guests are recovered on other nodes. During a reboot, they wait."""
+    """After a power-off, HA recovers the guests on other nodes. In a reboot, they wait for their node."""
     FREEZE = "freeze"
-    """The guests wait for their node."""
+    """The guests stay off until their node is back."""
     FAILOVER = "failover"
     """The guests are recovered on other nodes unless their node returns first."""
     MIGRATE = "migrate"
@@ -36,7 +36,7 @@ class Policy(StrEnum):
 
 
 class Leaving(StrEnum):
-    """Why an LRM has to end."""
+    """The reason why an LRM exits."""
 
     RESTART = "restart"
     """Only the daemon restarts, and the guests keep running."""
@@ -55,7 +55,7 @@ class Action(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """One action in progress."""
+    """An action that the LRM carries out on one guest, such as a start or a migration."""
 
     action: Action
     sid: str
@@ -80,7 +80,7 @@ class Agent:
 
 
 def leave(agent: Agent, why: Leaving, policy: Policy) -> Agent:
-    """Return the LRM's state for a restart of the daemon or a shutdown of the node."""
+    """Return the LRM's new state after it is told to exit, for a daemon restart or a node shutdown."""
     leaving = replace(agent, leaving=why, policy=policy)
     if agent.mode is Mode.MAINTENANCE:
         return leaving
@@ -100,7 +100,7 @@ def plan(
 ) -> tuple[Agent, list[Job]]:
     """Return the LRM's new state and the jobs to run now.
 
-    ``running`` has the resources whose guests run on this node.
+    ``running`` contains the ids of the resources whose guests run on this node.
     """
     agent = with_mode(agent, status)
     own = {sid: each for sid, each in status.resources.items() if each.node == agent.node}
@@ -125,7 +125,11 @@ def plan(
 
 
 def _next(agent: Agent, sid: str, status: Status, owner: str, runs: bool) -> Job | Result | None:
-    """Return the action that a resource needs now, or the result of an order that needs no action."""
+    """Return the job that a resource needs now, or the result of its order if no job is needed.
+
+    Returns ``None`` if there is nothing to do or report. ``owner`` is the node that has the guest's
+    configuration, and ``runs`` is whether the guest runs on this node.
+    """
     done = agent.results.get(status.uid)
     elsewhere = owner != agent.node
     match status.state:
@@ -154,7 +158,10 @@ def _next(agent: Agent, sid: str, status: Status, owner: str, runs: bool) -> Job
 
 
 def finish(agent: Agent, job: Job, succeeded: bool, resources: Mapping[str, Resource]) -> Agent:
-    """Record how an action ended. A failed start is retried on this node up to ``max_restart`` times."""
+    """Return the LRM's state with the result of a finished job.
+
+    A failed start is retried on this node up to ``max_restart`` times before it is reported as failed.
+    """
     results, failures = dict(agent.results), dict(agent.failures)
     if job.action is Action.START:
         failed = 0 if succeeded else failures.get(job.sid, 0) + 1
@@ -168,7 +175,10 @@ def finish(agent: Agent, job: Job, succeeded: bool, resources: Mapping[str, Reso
 
 
 def needs_lease(agent: Agent, status: ManagerStatus, running: Collection[str]) -> bool:
-    """Return whether the node runs resources or is about to. Only such a node can be reset."""
+    """Return whether the node needs a lease, because it runs resources or is about to run some.
+
+    The watchdog resets only nodes that need a lease. No node needs one while its LRM is disarmed.
+    """
     if agent.mode is Mode.DISARM:
         return False
     return any(
@@ -180,15 +190,15 @@ def needs_lease(agent: Agent, status: ManagerStatus, running: Collection[str]) -
 def may_disarm(running: Collection[str], *, final: bool) -> bool:
     """Return whether a node that needs no lease may disarm its watchdog.
 
-    ``final`` is whether the store has confirmed the manager's record by which the node needs no lease. An
-    unconfirmed record may still be rolled back, and the manager would then start the running guests on other
-    nodes.
+    The node learns from the manager's record that it needs no lease. ``final`` is whether the store has
+    confirmed that record. A node with running guests must wait for the confirmation: if the record were
+    rolled back, the manager could start these guests on other nodes too.
     """
     return final or not running
 
 
 def may_end(agent: Agent, status: ManagerStatus, running: Collection[str]) -> bool:
-    """Return whether an LRM that has to end has nothing left to do."""
+    """Return whether an LRM that was told to exit has finished its work and may exit now."""
     own = {sid: each for sid, each in status.resources.items() if each.node == agent.node}
     if agent.leaving is not Leaving.RESTART and any(sid in running for sid in status.resources):
         return False
@@ -210,7 +220,11 @@ def _mode(agent: Agent, status: ManagerStatus) -> Mode:
 
 
 def _guests_stay(agent: Agent, status: ManagerStatus) -> bool:
-    """Return whether an LRM that ends in maintenance has guests left, and won't wait for them to move."""
+    """Return whether an exiting LRM in maintenance mode should stop waiting for its guests to move away.
+
+    This is the case if only the daemon restarts, or if the node reboots during an administrator's maintenance
+    and no other node can take the remaining guests. Returns ``False`` if no active guests remain.
+    """
     left = [each for each in status.resources.values() if each.node == agent.node and each.state not in _IDLE]
     if agent.leaving is Leaving.REBOOT and agent.node in status.maintenance:
         return bool(left) and all(map(_has_no_target, left))
@@ -220,12 +234,13 @@ def _guests_stay(agent: Agent, status: ManagerStatus) -> bool:
 def _has_no_target(status: Status) -> bool:
     """Return whether the manager has found no other node for a resource whose node is in maintenance.
 
-    The manager sets ``maintenance_node`` in the round in which it would begin the move.
+    The manager sets ``maintenance_node`` and begins the move in the same round. So if that field is set, the
+    resource is still ``started`` and no move has failed, the manager found no target.
     """
     unmoved = status.state is State.STARTED and status.maintenance_node == status.node
     return unmoved and not status.failed_moves
 
 
 def _counts_on(status: Status) -> bool:
-    """Return whether the manager still counts on the watchdog of the resource's node."""
+    """Return whether the manager still relies on the node's watchdog to stop this resource."""
     return status.seen or status.state in IN_TRANSITION

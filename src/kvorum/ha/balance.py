@@ -35,9 +35,10 @@ def _imbalance(count: int, total: float, squares: float) -> float:
 
 
 def rebalance(round: Round) -> None:
-    """Order one move if the load has been uneven for long enough and the move improves it enough.
+    """Order one move if the load has been uneven for long enough.
 
-    The move starts at the most loaded node that has a suitable resource.
+    The move must reduce the imbalance by at least ``Scheduler.margin``. Its source is the most loaded node
+    that has a suitable resource.
     """
     scheduler = round.facts.scheduler
     if not (scheduler.by_load and scheduler.auto_rebalance):
@@ -71,7 +72,11 @@ def _order(round: Round, best: _Candidate) -> None:
 
 
 def _bundle(round: Round, leader: str) -> list[str]:
-    """Return the resources that move with ``leader``. Empty if they can't move together now."""
+    """Return the ids of the started resources that must move together with ``leader``, including itself.
+
+    The list is empty if they are on different nodes. It is also empty unless ``leader`` has the first of the
+    sorted ids, so that each set is considered only once.
+    """
     together = round.facts.constraints.together.get(leader, frozenset((leader,)))
     members = sorted(sid for sid in together if sid in round.statuses)
     started = [sid for sid in members if round.statuses[sid].state is State.STARTED]
@@ -80,7 +85,7 @@ def _bundle(round: Round, leader: str) -> list[str]:
 
 
 def _candidates(round: Round, source: str, loads: dict[str, float]) -> list[_Candidate]:
-    """Return the moves from a node that the rules allow, with the imbalance after each."""
+    """Return the allowed moves away from node ``source``, each with the imbalance that it would leave."""
     board, found = round.board, []
     total, squares = sum(loads.values()), sum(load * load for load in loads.values())
     mean = total / len(loads)

@@ -1,8 +1,8 @@
 """Counts majorities safely while votes or members change.
 
-While some nodes have applied a change of votes and others have not, both groups may see a majority without a
-common node. So after a change, every decision needs a majority by the old *and* by the new ballot, until all
-nodes have confirmed the new one.
+A *ballot* is the distribution of votes in one version of corosync.conf. While only some nodes have applied a
+new ballot, two disjoint groups of nodes could each see a majority. So after a change, every decision needs a
+majority under both the old and the new ballot, until all nodes have confirmed the new one.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ class Ballot(NamedTuple):
     """The votes of all nodes, as in one version of corosync.conf."""
 
     version: int
-    """``config_version``."""
+    """The ``config_version`` of that corosync.conf."""
     votes: Mapping[str, int]
     device_votes: int = 0
     """The votes of the quorum device."""
@@ -33,7 +33,11 @@ class Ballots:
         """Start with the current ballot and any older ballots that the daemon saved before it restarted."""
         assert ballots, "a cluster has a ballot"
         self.kept = tuple(sorted(ballots, key=lambda ballot: ballot.version))
-        """The ballots in use. Save them to disk, because nodes may still use the oldest after a restart."""
+        """The ballots in use, oldest first.
+
+        The caller must save them to disk, because other nodes may still use an old ballot after this daemon
+        restarts.
+        """
         self._known: dict[str, int] = {}
 
     @property
@@ -42,12 +46,12 @@ class Ballots:
         return self.kept[-1]
 
     def add(self, ballot: Ballot) -> None:
-        """Apply a new version of corosync.conf. The older ballots also count for now."""
+        """Add the ballot of a new corosync.conf. Older ballots stay in force until all nodes know it."""
         if ballot.version > self.newest.version:
             self.kept = (*self.kept, ballot)
 
     def know(self, node: str, version: int) -> None:
-        """Record the newest ballot that a node (or this one) knows, and drop ballots that no node uses."""
+        """Record that ``node`` knows the ballot ``version``, and drop ballots that no node uses any more."""
         if self._known.get(node, 0) >= version:
             return
         self._known[node] = version
@@ -58,7 +62,7 @@ class Ballots:
             self.kept = self.kept[1:]
 
     def majority(self, nodes: Collection[str], *, device: bool = False) -> bool:
-        """Return whether the nodes have a majority by every ballot.
+        """Return whether ``nodes`` have a majority of the votes under every ballot in use.
 
         ``device`` adds the quorum device's vote.
         """

@@ -29,18 +29,18 @@ T = TypeVar("T")
 
 @dataclass(slots=True)
 class Draft:
-    """The new contents of the HA files. Each attribute may be replaced."""
+    """An editable copy of the HA files. To change a file, assign its new content to the attribute."""
 
     resources: HaFile
     rules: HaFile
     groups: HaFile
 
     def constraints(self, nodes: tuple[str, ...]) -> Constraints:
-        """Return the combined constraints of rules and groups. ``nodes`` has all nodes of the cluster."""
+        """Return the combined constraints of rules and groups. ``nodes`` lists all nodes of the cluster."""
         return compile_rules([*config.rules(self.rules).entries.values(), *self.of_groups()], nodes)
 
     def of_groups(self) -> list[NodeAffinity]:
-        """Return the groups as node rules, except where rules.cfg has a rule of the same name."""
+        """Convert the groups to node rules. A group is skipped if rules.cfg already uses its rule's name."""
         resources: list[Resource] = list(config.resources(self.resources).entries.values())
         named = {section.id for section in self.rules.file.sections}
         found = group_rules(config.groups(self.groups).entries.values(), resources)
@@ -64,7 +64,7 @@ def read_status(store: Store) -> ManagerStatus:
 
 
 def parse_record(file: File | None) -> ManagerStatus:
-    """Return the manager's record from its file. Raises the errors of ``read_status``."""
+    """Parse the manager's record. A missing file is an empty record. Raises ``KvorumError`` if invalid."""
     try:
         return status_file.parse_status(file.text if file is not None else "")
     except ValueError as error:
@@ -110,7 +110,8 @@ def forget(files: Draft, sid: str, *, purge: bool = True) -> None:
 def need_armed(store: Store, what: str) -> None:
     """Raise ``KvorumError`` if HA is disarmed and no order to arm it is waiting.
 
-    The manager would drop an order to do ``what``, such as ``move vm:100``.
+    A disarmed manager would drop the caller's order. ``what`` describes that order in the error message, such
+    as ``move vm:100``.
     """
     file = store.read(COMMANDS)
     arming = file is not None and render_order(ArmOrder(None)) in file.text.splitlines()

@@ -4,9 +4,9 @@
     found = resources(file)                      # by id; found.problems has a sentence for each mistake
     text = file.changed("vm:100", {"state": "stopped"}).render()
 
-Reading never fails: an invalid value counts as its default, and an unusable section is skipped. The exception
-is an invalid ``state``, which counts as ``ignored``, so that HA leaves the guest alone. An edit changes only
-its own lines, and refuses values that reading would report as invalid.
+Reading never fails: an invalid value is replaced by its default, and an unusable section is skipped. Only an
+invalid ``state`` is read as ``ignored`` instead, so that HA leaves the guest alone. An edit touches only the
+affected lines, and refuses invalid values.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _KEYS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
     GROUPS: {"group": ("nodes", "restricted", "nofailback", "comment")},
     FENCING: {"device": ("node", "agent", "options", "level", "comment")},
 }
-"""The types of sections in each file, and their keys."""
+"""Maps each file to its section types, and each section type to its allowed keys."""
 
 T = TypeVar("T")
 
@@ -81,7 +81,7 @@ class HaFile:
         return self._checked(self.file.replaced(old, new), new, settings)
 
     def removed(self, name: str) -> HaFile:
-        """Return the file without all sections of this name. Raises ``KvorumError`` if there is none."""
+        """Return the file with all sections of this name removed. Raises ``KvorumError`` if there is none."""
         self.find(name)
         file = self.file
         for section in self.file.sections:
@@ -104,7 +104,7 @@ class HaFile:
 
 @dataclass(frozen=True, slots=True)
 class Found(Generic[T]):
-    """The entries of a file by name, and its mistakes."""
+    """The result of reading an HA file: its usable entries by name, and the mistakes that were found."""
 
     entries: Mapping[str, T]
     problems: tuple[Problem, ...] = ()
@@ -180,14 +180,14 @@ class _Complaints:
         return default
 
     def names(self, key: str) -> list[str]:
-        """Return the words of a list, which must not be empty."""
+        """Split a list option into its items, and record a problem if it is missing or empty."""
         words = _words(self._section, key)
         if not words:
             self.say(key, "it is missing or empty")
         return words
 
     def nodes(self) -> dict[str, int]:
-        """Return nodes with their priorities, as in ``n1:2,n2``."""
+        """Parse the option ``nodes``, such as ``n1:2,n2``, into a mapping from node name to priority."""
         found = {}
         for word in self.names("nodes"):
             name, _, priority = word.partition(":")

@@ -1,4 +1,4 @@
-"""Connects one round of the CRM with the store: what it reads, and the transaction that it writes.
+"""Builds the input of a CRM round from the store's state, and the transaction that writes its decisions.
 
     nodes = {name: see(name, shown, judge, view, clock(), ...) for name in all_nodes}
     decisions = decide(shown.status, Facts(nodes, ...))
@@ -27,7 +27,7 @@ class Record(NamedTuple):
 
     version: int
     boot: int
-    """The node's latest ``Incarnation.boot`` that the CRM knew. Earlier versions of Kvorum compare it."""
+    """The lost node's latest boot number that the CRM knew. Only earlier versions of Kvorum use it."""
 
 
 class Owner(NamedTuple):
@@ -39,7 +39,7 @@ class Owner(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Shown:
-    """The state of HA in the store."""
+    """HA's state as this node's store shows it. The latest changes may not be acknowledged yet."""
 
     version: int = 1
     """The version of the latest change in this state."""
@@ -55,14 +55,14 @@ class Transaction:
 
     status: ManagerStatus | None = None
     fence: Mapping[str, int] = field(default_factory=dict)
-    """The nodes that get a fencing record, with their boots."""
+    """The nodes that get a fencing record, each with the boot number to write into the record."""
     release: frozenset[str] = frozenset()
     """The nodes whose fencing record is deleted."""
     move: Mapping[str, str] = field(default_factory=dict)
-    """The guests whose configuration moves to another node, and that node."""
+    """Maps the id of each resource whose configuration moves to its new node."""
     status_version: int | None = None
     record_versions: Mapping[str, int | None] = field(default_factory=dict)
-    """The expected versions of fencing records. ``None``: there must be none."""
+    """The expected version of each node's fencing record. ``None`` means that the record must not exist."""
     home_versions: Mapping[str, int] = field(default_factory=dict)
 
 
@@ -83,9 +83,10 @@ def see(
 ) -> Node:
     """Return what the CRM knows about a node.
 
-    ``vote_since`` is the time from which the quorum device's vote has belonged only to ``members``, if they
-    need that vote for a majority. ``mode`` and ``results`` are from the last report of the node's LRM.
-    ``powered_off`` is the version of the fencing record for which a fence agent has switched the node off.
+    If ``members`` need the quorum device's vote for a majority, ``vote_since`` is the time since which no
+    other node can rely on that vote. ``mode`` and ``results`` come from the last report of the node's LRM. If
+    a fence agent has switched the node off, ``powered_off`` is the version that the node's fencing record had
+    at that time.
     """
     record = shown.records.get(name)
     off = record is not None and (

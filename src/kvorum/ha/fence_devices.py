@@ -32,7 +32,7 @@ class FenceDevice:
 
 
 def checked_agent(name: str) -> str:
-    """Return the name of a fence agent; raises ``ValueError``."""
+    """Return ``name`` if it is a valid name for a fence agent. Raises ``ValueError`` otherwise."""
     if not AGENT_NAME.fullmatch(name):
         raise ValueError(f"'{name}' is not a fence agent; write for example fence_ipmilan")
     return name
@@ -57,7 +57,7 @@ def parse_options(text: str) -> dict[str, str]:
 
 
 def levels(devices: Iterable[FenceDevice], node: str) -> list[list[FenceDevice]]:
-    """Return the devices of a node, in the order in which they are tried."""
+    """Return a node's fence devices as one list per level, starting with the lowest level."""
     found: dict[int, list[FenceDevice]] = {}
     for device in devices:
         if device.node == node:
@@ -66,7 +66,10 @@ def levels(devices: Iterable[FenceDevice], node: str) -> list[list[FenceDevice]]
 
 
 def told(device: FenceDevice, action: str, secret: str) -> str:
-    """Return the agent's input. ``secret`` has lines such as ``password=…``."""
+    """Return the text for the fence agent's standard input.
+
+    ``secret`` contains additional options that are stored separately, such as the line ``password=…``.
+    """
     lines = [f"{key}={value}" for key, value in device.options.items()]
     lines += [line for line in secret.splitlines() if "=" in line]
     return "\n".join([*lines, f"action={action}"]) + "\n"

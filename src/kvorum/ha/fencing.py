@@ -4,11 +4,11 @@
     judge.silent("n3", members, clock())            # then write a fencing record
     judge.fenced("n3", version, members, clock())   # then take its guests over
 
-A takeover is safe because any two majorities share a node. The lost node renews its lease only with the
-echoes of a majority. Members with a majority of the votes report how long ago they last raised their echo of
-the lost node. So every renewal needs one of these members, and none of them raises its echo while the fencing
-record exists. ``timing.fenced`` seconds after the most recent echo, the lease has ended and the watchdog has
-fired.
+A takeover is safe because any two majorities share a node. The lost node can renew its lease only if a
+majority echoes its heartbeats. The members, who also form a majority, report how long ago they last echoed a
+new heartbeat of the lost node. Every renewal would need one of these members, but none of them echoes a new
+heartbeat while the fencing record exists. So ``timing.fenced`` seconds after the most recent echo, the lease
+has ended and the watchdog has fired.
 
 The transaction of the takeover expects the version of the fencing record. If the lost node is heard again,
 the record is deleted, and only one of the two transactions succeeds.
@@ -31,7 +31,7 @@ class Judge:
         self._latest: dict[str, tuple[float, Beat]] = {}
 
     def hear(self, beat: Beat, now: float) -> None:
-        """Receive a heartbeat with a node's reports about the others."""
+        """Store a heartbeat, unless a newer one from the same sender has already arrived."""
         known = self._latest.get(beat.node)
         if known is None or (beat.life, beat.number) > (known[1].life, known[1].number):
             self._latest[beat.node] = (now, beat)
@@ -53,10 +53,13 @@ class Judge:
     def restarted(self, node: str, record: int, members: Collection[str]) -> bool:
         """Return whether the node has restarted since it last had a lease.
 
-        A lease needs the echoes of a majority. So the last lease belongs to a boot that a member of any
-        majority has echoed, and the members echo no later boot while the fencing record with the version
-        ``record`` exists. A member without an echo of the node does not count, because it may have forgotten
-        the echo.
+        A lease needs the echoes of a majority, and any two majorities share a node. So if the node's current
+        boot number is higher than every boot number that a majority of members echoes, the node has had no
+        lease since it booted.
+
+        Only members that obey the fencing record with the version ``record`` count, because they echo no
+        newer heartbeats. A member that has no echo for the node does not count, because it may have forgotten
+        an earlier echo.
         """
         beats = [self._latest[member][1] for member in members if member in self._latest and member != node]
         echoing = {
@@ -70,10 +73,11 @@ class Judge:
         return heard[1].life.boot > max(echoing.values())
 
     def silent(self, node: str, members: Collection[str], now: float) -> bool:
-        """Return whether no member has heard the node for a while, or heard only that it runs nothing.
+        """Return whether ``node`` counts as lost, according to the reports of a majority.
 
-        A node that is not a member can't start resources. So if it runs none, the resources that are assigned
-        to it can move to other nodes.
+        For ``timing.silence`` seconds, each reporting member must have received either no heartbeat from the
+        node, or only heartbeats saying that it runs no resource. The second case is enough because a node
+        that is not a member can't start resources, so those assigned to it can move to other nodes.
         """
         reports = self._reports(node, members, now)
         enough = self._ballots.majority(reports, device=True)
@@ -94,8 +98,8 @@ class Judge:
         """Return the seconds until the node's lease has ended and its watchdog has fired.
 
         Returns ``None`` if too few members report on the node. ``record`` is the version of the node's
-        fencing record. ``vote_since`` is the time from which the quorum device's vote has belonged only to
-        ``members``.
+        fencing record. ``vote_since`` is the time since which no node outside ``members`` can rely on the
+        quorum device's vote.
         """
         reports = [each for each in self._reports(node, members, now).items() if each[1].record == record]
         usual = self._timing.fenced
@@ -108,7 +112,7 @@ class Judge:
         return left
 
     def _reports(self, node: str, members: Collection[str], now: float) -> dict[str, Report]:
-        """Return the members' latest reports of a node, with ages as of now."""
+        """Map each member to its latest report about ``node``, with the times adjusted to ``now``."""
         found = {}
         for member in members:
             known = self._latest.get(member)
@@ -126,5 +130,5 @@ class Judge:
 
 
 def _left(report: Report, usual: float) -> float:
-    """Return in how many seconds the node has certainly been reset, according to one member."""
+    """Return the seconds until the lost node is certain to be reset, according to one member's report."""
     return usual - report.confirmed if report.certain is None else report.certain

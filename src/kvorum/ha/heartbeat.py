@@ -1,11 +1,11 @@
 """Implements heartbeats and their echoes, with which nodes confirm to each other that they are running.
 
-Once a second, each node sends a numbered heartbeat. It includes the node's *echoes*: the highest number that
-it has received from each other node. A node that gets its own number back from a majority knows that the
-majority has heard it recently. This is its lease (``lease``).
+Once a second, each node sends a numbered heartbeat. The heartbeat includes an *echo* for each other node: the
+highest heartbeat number received from that node. A node that gets its own number back from a majority knows
+that the majority has heard it recently. This renews the node's lease (``lease``).
 
-While the store has a *fencing record* of a node, the other nodes echo no newer heartbeat of that node. So the
-node's lease expires. ``fencing`` calculates the time of expiry from the age of the most recent echo.
+While the store has a *fencing record* for a node, the other nodes echo no newer heartbeat of that node, so
+its lease expires. ``fencing`` calculates the time of expiry from the age of the most recent echo.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ class Report(NamedTuple):
     heard: float
     """Seconds since the reporter received a heartbeat of the peer."""
     confirmed: float
-    """Seconds since the reporter last raised its echo of the peer."""
+    """Seconds since the reporter last echoed a new heartbeat of the peer."""
     record: int
-    """The version of the peer's fencing record that the reporter obeys, or 0."""
+    """The version of the fencing record that stops the reporter from echoing the peer, or 0 if none."""
     idle: float = 0.0
     """The seconds for which the peer has reported that it runs no resource."""
     certain: float | None = None
-    """The seconds until the peer has certainly been reset, if no node raises its echo again.
+    """Seconds until the peer is certain to be reset, if none of its later heartbeats is echoed.
 
     ``None`` if the reporter runs an earlier version of Kvorum.
     """
@@ -57,9 +57,9 @@ class Beat(NamedTuple):
     idle: bool = False
     """Whether no resource runs on the node."""
     fenced: float = 0.0
-    """The seconds after which the node has certainly been reset, if a majority confirms no later heartbeat.
+    """Seconds after this heartbeat by which the sender is certain to be reset, unless it renews its lease.
 
-    0 if the node runs an earlier version of Kvorum, which uses the usual times.
+    0 if the sender runs an earlier version of Kvorum, which uses the default timeouts.
     """
 
 
@@ -67,13 +67,15 @@ class Echoes:
     """The echoes that this node sends. It reads no clock: ``now`` is the node's own monotonic time."""
 
     def __init__(self, others: Collection[str], records: Mapping[str, int], now: float, usual: float) -> None:
-        """``records`` has the store's fencing records, which must be read before the first heartbeat.
+        """Start to track the heartbeats of the nodes in ``others``.
 
-        ``usual`` is ``Timing.fenced`` for a node that does not report its own.
+        ``records`` maps nodes to the versions of their fencing records. The caller must read these from the
+        store before it sends the first heartbeat. ``usual`` is the value of ``Timing.fenced`` to assume for
+        nodes whose heartbeats don't state one.
         """
         self._usual = usual
         self._certain = dict.fromkeys(others, now + usual)
-        """The time at which each node has certainly been reset, if no node raises its echo again."""
+        """For each node, the time by which it is certain to be reset if no later heartbeat is echoed."""
         self.numbers: dict[str, tuple[Incarnation, int]] = {}
         self._latest: dict[str, tuple[Incarnation, int]] = {}
         self._heard = dict.fromkeys(others, now)
@@ -83,7 +85,7 @@ class Echoes:
         self._shown = dict(records)
 
     def hear(self, beat: Beat, now: float) -> None:
-        """Receive a heartbeat, on any path and with any delay."""
+        """Process another node's heartbeat. Duplicate and outdated heartbeats are ignored."""
         if beat.node not in self._heard:
             return
         if (beat.life, beat.number) <= self._latest.get(beat.node, _NOTHING):
@@ -109,13 +111,16 @@ class Echoes:
         self.numbers = {node: self.numbers[node] for node in others if node in self.numbers}
 
     def show(self, records: Mapping[str, int]) -> None:
-        """Apply the fencing records that the store has now. A new one is obeyed at once."""
+        """Apply the store's current fencing records, given as a mapping from node to record version.
+
+        A new record takes effect at once. A deleted record stays in effect until ``settle`` is called for it.
+        """
         self._shown = dict(records)
         self._records.update(records)
 
     @property
     def doubtful(self) -> dict[str, int]:
-        """The fencing records that are obeyed but no longer in the store.
+        """The fencing records that are gone from the store but still in effect, as versions by node.
 
         Their deletion may still be rolled back. Send an empty transaction, and call ``settle`` with these
         records when it is acknowledged.
@@ -123,17 +128,17 @@ class Echoes:
         return {node: version for node, version in self._records.items() if node not in self._shown}
 
     def settle(self, records: Mapping[str, int]) -> None:
-        """Stop obeying these records, unless the store has them again."""
+        """Resume echoing the nodes in ``records``, unless the store has a fencing record for them again."""
         for node, version in records.items():
             if node not in self._shown and self._records.get(node) == version:
                 del self._records[node]
 
     def confirms(self, node: str) -> bool:
-        """Return whether this node raises the echo of another one."""
+        """Return whether this node echoes new heartbeats of ``node``. A fencing record prevents that."""
         return node not in self._records
 
     def reports(self, now: float) -> dict[str, Report]:
-        """Return what this node knows about the others."""
+        """Return this node's report about each other node, by name, for the next heartbeat."""
         return {
             node: Report(
                 now - heard,

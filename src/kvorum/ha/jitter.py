@@ -1,4 +1,4 @@
-"""Measures how late a majority confirms this node's heartbeats, which decides whether a short lease is safe.
+"""Measures how late a majority confirms this node's heartbeats, to decide whether a short lease is safe.
 
 jitter.see(clock(), lease.unconfirmed(clock()) - interval)      # before each heartbeat
 if why := jitter.obstacle():
@@ -12,17 +12,17 @@ from collections import deque
 MINUTES = 10
 """The number of minutes for which a delay is remembered."""
 MOST_S = 0.7
-"""The longest delay with which a lease of two seconds holds, even if the next heartbeat is lost."""
+"""The longest delay, in seconds, that a two-second lease survives even if the next heartbeat is lost."""
 OUTAGE_S = 5.0
-"""Delays above this are ignored: they are outages, which also end a lease of the usual length."""
+"""Delays of more seconds than this are ignored: they are outages, which would end a default lease too."""
 
 
 class Jitter:
-    """The longest delays in the last minutes."""
+    """Tracks the longest confirmation delay of heartbeats in each of the last ``MINUTES`` minutes."""
 
     def __init__(self) -> None:
         self._worst: deque[tuple[int, float]] = deque(maxlen=MINUTES)
-        """The minute, and its longest delay in seconds."""
+        """Pairs of a minute's number and the longest delay in that minute, in seconds."""
 
     def see(self, now: float, delay: float) -> None:
         """Record a delay in seconds."""
@@ -35,7 +35,7 @@ class Jitter:
             self._worst.append((minute, delay))
 
     def obstacle(self) -> str:
-        """Return why short times could reset this node needlessly, or an empty text."""
+        """Return why short timeouts could reset this node needlessly, or an empty string if they are safe."""
         if len(self._worst) < 3:
             return "Its heartbeats were measured for less than two minutes."
         worst = max(delay for _, delay in self._worst)

@@ -11,9 +11,9 @@
         if not lease.holds(clock()):         # the process was paused in between
             reset_the_node()
 
-A lease runs for ``timing.lease`` seconds from the moment when a heartbeat was *sent*, as soon as nodes with a
-majority of the votes have echoed it. So the lease ends at most that long after the last of these nodes raised
-its echo.
+Once nodes with a majority of the votes have echoed a heartbeat, the lease lasts until ``timing.lease``
+seconds after that heartbeat was *sent*. An echo always comes later than the sending, so the lease ends at
+most ``timing.lease`` seconds after the most recent echo.
 
 A quorum device sends no echoes. Instead, an acknowledged transaction proves that this node was in the quorate
 partition after it sent the heartbeat. Another partition gets the device's vote only later, and waits long
@@ -46,13 +46,17 @@ class Lease:
         until: float = 0.0,
         watchdog: float = 0.0,
     ) -> None:
-        """``until`` and ``watchdog`` are from an earlier run of the daemon since the node's boot."""
+        """Create the lease of ``node``.
+
+        If the daemon has restarted without a reboot, ``until`` and ``watchdog`` restore the end of the
+        previous lease and its watchdog timeout.
+        """
         self.until = until
         self.watchdog = watchdog or timing.watchdog
         """The longest allowed timeout of the watchdog while this lease runs, in seconds."""
         self._node, self._life, self._ballots, self._timing = node, life, ballots, timing
         self._sent: deque[tuple[int, float, float, float]] = deque(maxlen=_KEPT)
-        """Each heartbeat's number and time, the end of its lease, and the watchdog's timeout."""
+        """For each sent heartbeat: its number, send time, resulting lease end, and watchdog timeout."""
         self.number = 0
         """The number of the newest heartbeat."""
         self._echoes: dict[str, int] = {}
@@ -60,7 +64,10 @@ class Lease:
         """The newest heartbeat that counts as confirmed by the quorum device."""
 
     def send(self, now: float, timing: Timing | None = None) -> int:
-        """Record a heartbeat with ``timing``, and return its number. Send the heartbeat right after this."""
+        """Record that a heartbeat is about to be sent, and return its number.
+
+        The caller must send it right away. ``timing`` overrides the default timeouts for this heartbeat.
+        """
         timing = timing or self._timing
         self.number += 1
         self._sent.append((self.number, now, now + timing.lease, timing.watchdog))
@@ -68,7 +75,7 @@ class Lease:
         return self.number
 
     def hear(self, beat: Beat) -> None:
-        """Read this node's echo from another node's heartbeat."""
+        """Extend the lease if another node's heartbeat echoes a newer heartbeat of this node."""
         life, number = beat.echoes.get(self._node, (None, 0))
         if life == self._life and number > self._echoes.get(beat.node, 0):
             self._echoes[beat.node] = number
@@ -82,10 +89,10 @@ class Lease:
         return not self._ballots.majority(self._confirming(self.number - 2))
 
     def confirm_by_device(self, number: int) -> None:
-        """Count the quorum device's vote for all heartbeats up to a number.
+        """Count the quorum device's vote for all heartbeats up to and including ``number``.
 
-        Call this only after the store has acknowledged a transaction that was sent after that heartbeat, and
-        that expected no fencing record of this node.
+        Call this only after the store has acknowledged a transaction that was sent after that heartbeat. The
+        transaction must have been conditional on this node having no fencing record.
         """
         if number > self._by_device:
             self._by_device = number

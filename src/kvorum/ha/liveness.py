@@ -28,14 +28,17 @@ from kvorum.ha.timing import Timing
 
 
 class Question(NamedTuple):
-    """What the acknowledgement of an empty transaction would prove."""
+    """A request for an empty transaction. Its fields say what the store's acknowledgement would prove."""
 
     gaps: int
-    """The number of gaps so far. The store's local copy has caught up after all of them."""
+    """The number of gaps (daemon pauses, or periods without a lease) when the transaction was requested.
+
+    The acknowledgement proves that the local store has caught up with what happened during these gaps.
+    """
     version: int
     """The store's state at this version will not be rolled back."""
     records: Mapping[str, int]
-    """These fencing records are gone for good."""
+    """The fencing records whose deletion the acknowledgement makes final, as versions by node."""
     beat: int = 0
     """If not 0, the quorum device's vote counts for the heartbeats up to this one.
 
@@ -44,7 +47,7 @@ class Question(NamedTuple):
 
 
 class Liveness:
-    """Heartbeats, echoes, the lease and the judgement of other nodes. It reads no clock and sends nothing."""
+    """Combines a node's echoes, lease and fencing decisions. It reads no clock and sends nothing."""
 
     def __init__(
         self,
@@ -58,9 +61,12 @@ class Liveness:
         until: float = 0.0,
         watchdog: float = 0.0,
     ) -> None:
-        """``ballots`` has the current ballot, and those that an earlier run of the daemon saved.
+        """Set up the heartbeats and the lease of ``node``.
 
-        ``until`` and ``watchdog`` are from the lease of an earlier run since the node's boot.
+        ``ballots`` defines what counts as a majority. It contains the current ballot and any older ones that
+        the daemon saved before it restarted. ``records`` maps nodes to the versions of their fencing records.
+        If the daemon has restarted without a reboot, ``until`` and ``watchdog`` restore the end of the
+        previous lease and its watchdog timeout.
         """
         self.ballots = Ballots(ballots)
         self.lease = Lease(node, life, self.ballots, timing, until=until, watchdog=watchdog)
@@ -82,9 +88,9 @@ class Liveness:
         self._echoes.see_nodes(self._others(), now)
 
     def beat(self, now: float, *, idle: bool, timing: Timing | None = None) -> Beat:
-        """Return the next heartbeat, which must be sent right away. ``idle``: no resource runs here.
+        """Return the next heartbeat, which the caller must send right away.
 
-        ``timing`` has the node's present times if they are not the usual ones.
+        ``idle`` is whether no resource runs on this node. ``timing`` overrides the default timeouts.
         """
         timing = timing or self._timing
         if now - self._last > 2 * self._timing.interval:
@@ -110,7 +116,7 @@ class Liveness:
         self.judge.hear(beat, now)
 
     def _note_new_lease(self, held: bool, now: float) -> None:
-        """Count a gap if the lease has just begun. ``held`` is whether it held before."""
+        """Count a gap if the node has just gained a lease. ``held`` is whether it had one before."""
         if not held and self.lease.holds(now):
             self._gaps += 1
 
@@ -124,7 +130,7 @@ class Liveness:
 
     @property
     def question(self) -> Question | None:
-        """What an empty transaction would prove, or ``None`` if none is needed."""
+        """The request for an empty transaction that the LRM must send now, or ``None`` if none is needed."""
         doubtful = self._echoes.doubtful
         proven = self._proven_gaps == self._gaps and self._proven_version >= self._version
         beat = self.lease.number if self.lease.needs_device and self._echoes.confirms(self._node) else 0
@@ -133,9 +139,9 @@ class Liveness:
         return Question(self._gaps, self._version, doubtful, beat)
 
     def answer(self, question: Question, version: int) -> None:
-        """Record that an empty transaction was acknowledged with this version.
+        """Record that the store has acknowledged the empty transaction for ``question`` at ``version``.
 
-        It must have been sent after ``question`` was read.
+        The transaction must have been sent after ``question`` was read.
         """
         self._proven_gaps = max(self._proven_gaps, question.gaps)
         self._proven_version = max(self._proven_version, version)
@@ -144,9 +150,10 @@ class Liveness:
         self.lease.confirm_by_device(question.beat)
 
     def may_act(self, now: float, version: int) -> bool:
-        """Return whether the LRM may act on the store's state at a version.
+        """Return whether the LRM may act on what it has read from the store at ``version``.
 
-        That state must be final, and the lease must hold.
+        The lease must hold, and the store must have acknowledged that version, so that it can't be rolled
+        back. Otherwise, ``question`` asks for an empty transaction if one is needed.
         """
         if version > self._proven_version:
             self._version = version

@@ -74,8 +74,9 @@ class ManagedGuests(HighAvailability):
     async def starting_at_boot(self, vmids: Collection[int]) -> frozenset[int]:
         """See ``HighAvailability``.
 
-        HA is responsible for starting the guests that it knows, if an HA daemon of any node reports within
-        ``TTL_S`` seconds. That node may be about to start them.
+        HA starts the guests that are both in its configuration and in the manager's record, provided that an
+        HA daemon is running on any node. Another node may be about to start these guests, so this method
+        waits up to ``TTL_S`` seconds for a daemon's report.
         """
         try:
             known = read_status(self._store).resources
@@ -129,7 +130,7 @@ def _resources(file: File | None) -> dict[str, Resource]:
 
 
 class GuestStates:
-    """The state of each guest in HA, in one word. It is computed again only if its files have changed."""
+    """Provides each guest's HA state, such as ``started``. The states are cached until their files change."""
 
     def __init__(self, store: Store) -> None:
         self._store = store

@@ -22,7 +22,7 @@ from kvorum.ha.waits import Cause
 MAX_PASSES = 50
 """No resource changes its state more often than this in one round."""
 IN_TRANSITION = frozenset({State.FENCE, State.RECOVERY, State.MIGRATE, State.RELOCATE})
-"""These transitions are completed before HA is disarmed."""
+"""HA is not disarmed until every resource has left these states."""
 
 
 def decide(status: ManagerStatus, facts: Facts) -> Decisions:
@@ -51,7 +51,7 @@ def decide(status: ManagerStatus, facts: Facts) -> Decisions:
 
 
 def survey(status: ManagerStatus, facts: Facts) -> tuple[Board, Mapping[str, Status]]:
-    """Return the board of the online nodes and all resources' records, as a round sees them."""
+    """Return the placement board of the online nodes and each resource's status, as at a round's start."""
     round = Round(status, facts)
     _see_nodes(round)
     _see_resources(round)
@@ -60,7 +60,7 @@ def survey(status: ManagerStatus, facts: Facts) -> tuple[Board, Mapping[str, Sta
 
 
 def _affected(round: Round, sids: Collection[str]) -> list[str]:
-    """Return the resources that the last changes may affect."""
+    """Return the resources to check in the next pass: the changed ones, and those tied to them by rules."""
     rules, found = round.facts.constraints, set(round.changed)
     for sid in round.changed:
         found |= rules.together.get(sid, set()) | rules.apart.get(sid, set())
@@ -68,7 +68,7 @@ def _affected(round: Round, sids: Collection[str]) -> list[str]:
 
 
 def owners(status: ManagerStatus) -> frozenset[str]:
-    """Return the nodes whose loss matters, because they are responsible for a guest."""
+    """Return the nodes that have an active resource: one that is not stopped, frozen or in ``error``."""
     idle = (State.STOPPED, State.ERROR, State.FREEZE)
     return frozenset(each.node for each in status.resources.values() if each.state not in idle)
 
@@ -186,7 +186,10 @@ def _take_off(round: Round, node: str) -> None:
 
 
 def _take_stop(round: Round, sid: str, stop: Stop) -> None:
-    """Accept an order to stop. It ends with the next change of state, so the request is changed at once."""
+    """Accept an order to stop a resource, and set its requested state to ``stopped`` at once.
+
+    The request can't wait, because the resource's next change of state discards the order.
+    """
     round.amend(sid, order=stop)
     if round.disarm is None and round.resources[sid].request is Request.STARTED:
         round.requests[sid] = Request.STOPPED
@@ -217,7 +220,7 @@ def _kept_apart(round: Round, sid: str) -> list[str]:
 
 
 def _comes_to(round: Round, sid: str) -> str:
-    """Return the node of a resource, or its new node if it is moving."""
+    """Return a resource's node, or its target if it is moving. Empty if it is stopped or not started yet."""
     status = round.statuses[sid]
     if status.state in (State.STOPPED, State.REQUEST_START):
         return ""

@@ -58,20 +58,20 @@ class State(StrEnum):
 
 
 MOVING = frozenset({State.MIGRATE, State.RELOCATE, State.REQUEST_START_BALANCE})
-"""The states of a resource that has a target."""
+"""The states in which a resource is moving to another node (``Status.target``)."""
 
 
 class NodeState(StrEnum):
     """The state of a node in the manager's record."""
 
     UNKNOWN = "unknown"
-    """The node is not a member at present."""
+    """The node is currently not in the quorate membership."""
     ONLINE = "online"
     MAINTENANCE = "maintenance"
     FENCE = "fence"
     """The node is lost, and its guests may still run there."""
     GONE = "gone"
-    """The node has left the cluster."""
+    """The node was removed from the cluster."""
 
 
 class Mode(StrEnum):
@@ -79,7 +79,7 @@ class Mode(StrEnum):
 
     ACTIVE = "active"
     RESTART = "restart"
-    """The LRM stops and will return. Its resources are frozen in the meantime."""
+    """The LRM is exiting and will start again. Its resources are frozen in the meantime."""
     SHUTDOWN = "shutdown"
     """The node shuts down, and its resources may be recovered on other nodes."""
     MAINTENANCE = "maintenance"
@@ -94,7 +94,7 @@ class Result(StrEnum):
     WRONG_NODE = "wrong_node"
     """The guest's configuration is on another node, and the guest does not run here."""
     IGNORED = "ignored"
-    """The guest was already running, so it was not moved before its start."""
+    """The LRM skipped the move, for example a move before the first start of a guest that already runs."""
 
 
 class Usage(NamedTuple):
@@ -117,7 +117,7 @@ class Resource:
     max_restart: int = 1
     """How often a failed start is repeated on the same node."""
     max_relocate: int = 1
-    """On how many other nodes a start is tried."""
+    """How many other nodes HA tries if the guest fails to start."""
     failback: bool = True
     """Whether the resource returns to a node that its rules prefer."""
     group: str = ""
@@ -170,11 +170,14 @@ class Status:
     timeout: int | None = None
     order: Move | Stop | None = None
     seen: bool = False
-    """Whether an LRM with a lease has reported on the guest. Before that, it may run without protection."""
+    """Whether an LRM with a lease has reported on the guest.
+
+    Until then, the guest may be running on a node that no watchdog would reset.
+    """
     running: bool = False
     """Whether the LRM has reported that the guest runs."""
     failed_nodes: tuple[str, ...] = ()
-    """The nodes where its start has failed since its last successful start."""
+    """The nodes on which the guest has failed to start since its last successful start."""
     maintenance_node: str = ""
     """The node in maintenance that the resource left, and to which it returns afterwards."""
     failed_moves: int = 0
@@ -191,7 +194,7 @@ class Disarm:
     """The state of HA while it is disarmed in the whole cluster."""
 
     freeze: bool
-    """Whether resources are frozen. Otherwise, their guests may be started, stopped and moved by hand."""
+    """Whether resources are frozen. If not, administrators may start, stop and move guests directly."""
     complete: bool = False
     """Whether every LRM has disarmed its watchdog."""
 
@@ -206,9 +209,9 @@ class ManagerStatus:
     """The nodes that an administrator has put into maintenance."""
     disarm: Disarm | None = None
     uneven_since: float = 0.0
-    """The time since when the load has been uneven, in Unix seconds, or 0."""
+    """The time at which the load became uneven, in Unix seconds, or 0 if it is even."""
     number: int = 0
-    """The number in the latest ``uid``."""
+    """The counter from which each new ``Status.uid`` is generated."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -219,14 +222,18 @@ class Node:
     member: bool = True
     """Whether the node belongs to the quorate membership."""
     silent: bool = False
-    """Whether the node is not a member, and for a while has been unheard on all paths or run no resource."""
+    """Whether the node counts as lost.
+
+    A lost node is not a member, and for ``Timing.silence`` seconds its heartbeats have either been missing or
+    have said that it runs no resource.
+    """
     fenced: bool = False
-    """Whether it is certain that no guest that HA protected still runs on the node (``fencing``)."""
+    """Whether all guests that HA protected on this node have certainly stopped (see ``fencing``)."""
     off: bool = False
     """Whether the node runs no guest at all, because it is off or has restarted since it was lost."""
     mode: Mode = Mode.ACTIVE
     results: Mapping[str, Result] = field(default_factory=dict)
-    """The results that its LRM reports, by the orders' ``uid``."""
+    """The results that the node's LRM reports, by the ``uid`` of each order."""
     capacity: Usage = NOTHING
     others: Usage = NOTHING
     """The usage of the node's guests that HA does not manage."""
@@ -234,7 +241,7 @@ class Node:
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """Something that a round decided or found. ``sentences`` has the texts."""
+    """A decision or observation of a round, for the log. The module ``sentences`` turns it into text."""
 
     kind: str
     facts: Mapping[str, object] = field(default_factory=dict)

@@ -18,7 +18,7 @@ class Affected:
     sid: str
     target: str
     blocking: tuple[str, ...]
-    """The resources on the target from which a rule keeps this one apart. They prevent the move."""
+    """The resources on the target that must not share a node with ``sid``. They prevent the move."""
     along: tuple[str, ...]
     """The resources that move too, because a rule keeps them together."""
 
@@ -30,7 +30,7 @@ class Affected:
 
 
 def company(sid: str, target: str, rules: Constraints, record: ManagerStatus) -> Affected:
-    """Return the resources that a move to ``target`` affects."""
+    """Return which resources block a move of ``sid`` to ``target``, and which must move along."""
     statuses = record.resources
     there = [
         other
@@ -42,7 +42,10 @@ def company(sid: str, target: str, rules: Constraints, record: ManagerStatus) ->
 
 
 async def ask_to_move(store: Store, sid: str, move: Move, *, who: str) -> Affected:
-    """Order a move if no resource prevents it. Raises the errors of ``Store.transact``."""
+    """Order a move unless another resource blocks it, and return the affected resources.
+
+    Raises the errors of ``Store.transact``.
+    """
     rules = read(store).constraints(store.membership.nodes)
     found = company(sid, move.target, rules, read_status(store))
     if not found.blocking:

@@ -36,7 +36,7 @@ _THEN = {
     Policy.FAILOVER: (OnShutdown.RECOVER, OnShutdown.RECOVER),
     Policy.MIGRATE: (OnShutdown.MOVE, OnShutdown.MOVE),
 }
-"""The outcome of each policy, for a shutdown and for a reboot."""
+"""Maps each shutdown policy to a pair: its outcome for a shutdown, and its outcome for a reboot."""
 
 _STAYS_OFF = {
     "unmanaged": "It is not under HA, so it stays off until {node} is back.",
@@ -59,13 +59,13 @@ class Consequence(NamedTuple):
     target: str = ""
     """The node where the guest starts (empty if the guest stays off)."""
     cause: str = ""
-    """Why the guest stays off, or what its target lacks: a key of ``_STAYS_OFF`` or a ``Cause``."""
+    """Why the guest stays off or does not fit on its target: a key of ``_STAYS_OFF``, or a ``Cause``."""
     sentence: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Situation:
-    """The facts that are the same for all nodes."""
+    """The cluster-wide state of HA that ``node_loss`` needs for its prediction."""
 
     resources: Mapping[str, Resource]
     statuses: Mapping[str, Status]
@@ -90,7 +90,11 @@ class Loss:
 def node_loss(
     node: str, outlook: Outlook | None, running: Collection[int], now: Situation, *, quorate: bool
 ) -> Loss:
-    """Return what happens to a node's running guests, and to those that HA has to keep running there."""
+    """Predict what happens to a node's guests if the node is lost.
+
+    The result covers the running guests, except those that HA is to stop, and the guests that HA is to start
+    on the node. ``quorate`` is whether the other nodes have a majority of the votes.
+    """
     on = {sid_of(vmid) for vmid in running}
     resources = now.resources
     own = {sid for sid in on if sid not in resources or resources[sid].request not in _KEPT_OFF}

@@ -3,7 +3,8 @@
     for line in text.splitlines():
         order = parse_order(line)
 
-An invalid line raises ``ValueError`` with a sentence. The manager logs it and continues with the next one.
+``parse_order`` raises ``ValueError`` for an invalid line. The manager logs the error and continues with the
+next line.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from kvorum.ha.model import Disarm, Move, State, Stop
 
 @dataclass(frozen=True, slots=True)
 class ResourceOrder:
-    """Move or stop a resource."""
+    """An order to move or stop a resource."""
 
     sid: str
     what: Move | Stop
@@ -23,7 +24,7 @@ class ResourceOrder:
 
 @dataclass(frozen=True, slots=True)
 class MaintenanceOrder:
-    """Move all resources off a node, or let them return."""
+    """An order to begin or end a node's maintenance. Its resources move away, and return afterwards."""
 
     node: str
     on: bool
@@ -31,7 +32,7 @@ class MaintenanceOrder:
 
 @dataclass(frozen=True, slots=True)
 class ArmOrder:
-    """Disarm HA in the whole cluster, or arm it again (``disarm`` is ``None``)."""
+    """An order to disarm HA in the whole cluster, or to arm it again if ``disarm`` is ``None``."""
 
     disarm: Disarm | None
 

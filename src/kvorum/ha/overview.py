@@ -19,13 +19,13 @@ from kvorum.replication.failover import Failover
 Row = dict[str, object]
 
 ENABLE = "systemctl enable --now pve-ha-lrm pve-ha-crm"
-"""Enables HA on one node."""
+"""The shell command that enables HA on a node."""
 _MODES = {Mode.MAINTENANCE: "maintenance mode", Mode.RESTART: "restart mode", Mode.SHUTDOWN: "shutdown mode"}
 
 
 @dataclass(frozen=True, slots=True)
 class Facts:
-    """The data for the rows."""
+    """The data from which ``overview`` builds the status rows."""
 
     node: str
     """The node that answers the request."""
@@ -33,9 +33,9 @@ class Facts:
     nodes: tuple[str, ...]
     record: ManagerStatus = field(default_factory=ManagerStatus)
     master: str = ""
-    """The node whose CRM wrote the record last, or an empty text if there is no record."""
+    """The node whose CRM last wrote the manager's record (empty if there is no record)."""
     written: int = 0
-    """The time of that write, in Unix seconds."""
+    """When the manager's record was last written, in Unix seconds."""
     crms: Mapping[str, CrmReport] = field(default_factory=dict)
     lrms: Mapping[str, LrmReport] = field(default_factory=dict)
     resources: Mapping[str, Resource] = field(default_factory=dict)
@@ -51,7 +51,7 @@ class Facts:
 
 
 def overview(facts: Facts) -> list[Row]:
-    """Return all rows. Without HA resources and daemons, only the row for quorum."""
+    """Return all status rows. A cluster without HA resources and daemons has only the quorum row."""
     quorum: Row = {
         "id": "quorum",
         "type": "quorum",
@@ -112,7 +112,7 @@ def _lrm(node: str, facts: Facts) -> Row:
 
 
 def _without_lrm(node: str, facts: Facts) -> str:
-    """Return the consequences of an online node without HA, and what to do."""
+    """Return the warning for an online node whose LRM is not running, with the command that starts it."""
     waiting = [sid for sid, each in facts.resources.items() if each.node == node and _acts(each)]
     what = (
         f"{', '.join(sorted(waiting, key=_order))} waits there"
@@ -155,7 +155,7 @@ def _service(sid: str, facts: Facts) -> Row:
 
 
 def _add_wait(row: Row, sid: str, status: Status, facts: Facts) -> None:
-    """Add what a resource waits for, and how long it has to wait if that is known."""
+    """Add to ``row`` what the resource is waiting for and, if known, how many seconds are left."""
     now, manager = time.time(), facts.crms.get(facts.master, CrmReport(0))
     if wait := manager.waiting.get(sid):
         left = {} if wait.until is None else {"left": max(0, int(wait.until - now))}

@@ -23,7 +23,7 @@ from kvorum.ha.model import MOVING, NOTHING, Node, Request, Resource, State, Sta
 from kvorum.ha.rules import Constraints
 
 MEMORY_WEIGHT = 4
-"""The weight of memory compared to processors, because processors can be shared and memory can't."""
+"""How much more memory counts than CPUs in a node's load. Guests can share CPUs, but not memory."""
 
 _NOWHERE = frozenset({State.STOPPED, State.REQUEST_START})
 _NO_NODES: frozenset[str] = frozenset()
@@ -53,9 +53,9 @@ class Scheduler:
     threshold: float = 0.3
     """The imbalance above which resources are moved."""
     hold: int = 3
-    """The number of rounds for which the load must be uneven."""
+    """The number of rounds for which the load must be uneven before a resource is moved."""
     margin: float = 0.1
-    """The part of the imbalance that a move must remove."""
+    """The minimum fraction by which a move must reduce the imbalance."""
 
     @classmethod
     def read(cls, options: Mapping[str, object]) -> Scheduler:
@@ -103,7 +103,7 @@ class Board:
         constraints: Constraints,
         scheduler: Scheduler,
     ) -> None:
-        """``nodes`` are those that may get resources."""
+        """Create a board without placed resources. ``nodes`` are the nodes that may receive resources."""
         self.nodes = {node.name: node for node in nodes}
         self.scheduler = scheduler
         self._resources = resources
@@ -119,7 +119,7 @@ class Board:
         self._needs: dict[str, Usage] = {}
 
     def without(self, node: str) -> Board:
-        """Return a copy of the board without a lost node."""
+        """Return a copy of the board without ``node``, as if that node had failed."""
         other = copy.copy(self)
         other.nodes = {name: each for name, each in self.nodes.items() if name != node}
         other._everywhere, other._ranks = (frozenset(other.nodes),), {}
@@ -130,7 +130,11 @@ class Board:
         return other
 
     def place(self, sid: str, status: Status | None) -> None:
-        """Count a resource on the nodes in its ``status`` from now on. ``None`` counts it on no node."""
+        """Record where a resource is, and update the usage of the affected nodes.
+
+        A migrating resource counts on both its source and its target. A stopped resource, or one whose
+        ``status`` is ``None``, counts on no node.
+        """
         places, need = _places(status), self.need(sid, running=status is not None and status.running)
         before, old = self._places.get(sid, ()), self._needs.get(sid, need)
         if places == before and need == old:
@@ -165,14 +169,17 @@ class Board:
         return max(self._limits[node] - self._memory[node], 0.0)
 
     def with_disks(self, sid: str) -> frozenset[str] | None:
-        """Return the nodes that have the resource's disks or a complete replica, or ``None`` for all."""
+        """Return the nodes that have the resource's disks or a complete replica of them.
+
+        Returns ``None`` if every node can access the disks.
+        """
         resource = self._resources.get(sid)
         if resource is None or resource.copies is None:
             return None
         return frozenset({*resource.copies, resource.node, *self._places.get(sid, ())})
 
     def fits(self, sid: str, node: str) -> bool:
-        """Return whether a node has memory for the resource and those that must share its node."""
+        """Return whether ``node`` has enough memory for the resource and all that must run with it."""
         needed = self._memory[node]
         for each in self._rules.together.get(sid) or (sid,):
             if each in self._resources and node not in self._places.get(each, ()):
@@ -204,7 +211,10 @@ class Board:
         return ranks
 
     def partners(self, sid: str) -> Counter[str]:
-        """Return the present or future nodes of the resources that must share a node with this one."""
+        """Count, for each node, the other resources there that must share a node with ``sid``.
+
+        A moving resource counts on its target.
+        """
         found = Counter[str]()
         for other in self._rules.together.get(sid, _NO_NODES):
             places = self._places.get(other, ())
@@ -213,20 +223,20 @@ class Board:
         return found
 
     def _partner_stays(self, sid: str, node: str) -> bool:
-        """Return whether ``node`` has a resource that must stay with this one and has failback off."""
+        """Return whether ``node`` has a resource that must run with ``sid`` and has failback disabled."""
         partners = self._rules.together.get(sid, _NO_NODES) & self._resources.keys() - {sid}
         staying = [each for each in partners if not self._resources[each].failback]
         return any(self._places.get(each, ("",))[-1:] == (node,) for each in staying)
 
     def taboo(self, sid: str) -> frozenset[str]:
-        """Return the nodes of the resources that must not share a node with this one."""
+        """Return the nodes that ``sid`` must avoid, because a rule keeps it apart from a resource there."""
         others = self._rules.apart.get(sid)
         if not others:
             return _NO_NODES
         return frozenset(node for other in others for node in self._places.get(other, ()))
 
     def _clears(self, sid: str, node: str) -> bool:
-        """Return whether all resources that must be apart from this one are leaving ``node`` or stopping."""
+        """Return whether every resource on ``node`` that must not run with ``sid`` is leaving or stopping."""
         others = self._rules.apart.get(sid, _NO_NODES) & self._resources.keys()
         staying = [each for each in others if self._resources[each].request is Request.STARTED]
         return all(self._places.get(each, ("",))[-1:] != (node,) for each in staying)
@@ -234,8 +244,8 @@ class Board:
     def recover(self, sid: str, status: Status) -> str | None:
         """Return the new node for a resource whose node is lost, or ``None`` if no node may have it.
 
-        If the disks are local, the resource's own node is preferred, in case it has returned. Next comes the
-        node with the newest restore point.
+        If the disks are local, the first choice is the resource's own node, which may have returned. The next
+        choice is the node with the newest restore point.
         """
         resource = self._resources.get(sid)
         if resource is None or resource.copies is None:
@@ -295,8 +305,8 @@ class Board:
     ) -> set[str]:
         """Return the most preferred nodes with enough free memory.
 
-        The present node always counts as having enough. So do the nodes of resources that must share a node
-        with this one.
+        Two kinds of nodes always count as having enough: the resource's current node, and the nodes of
+        resources that must run together with it.
         """
         alone = sid not in self._rules.together and self.nodes.keys().isdisjoint(self._places.get(sid, ()))
         size = self._resources[sid].size.memory if alone and sid in self._resources else 0.0
@@ -312,7 +322,7 @@ class Board:
         return set()
 
     def _lacking(self, node: str) -> float:
-        """Return how much more memory a node would need."""
+        """Return by how many bytes a node's memory is overcommitted (negative if memory is free)."""
         return self._memory[node] - self._limits[node]
 
     def _score(self, sid: str) -> Callable[[str], float]:
@@ -344,7 +354,7 @@ def weigh(load: Usage, capacity: Usage) -> float:
 
 
 def _per_unit(capacity: Usage) -> tuple[float, float]:
-    """Return how much a used processor and a used byte add to a node's load."""
+    """Return how much one used CPU and one used byte of memory add to a node's load, as a pair."""
     whole = 1 + MEMORY_WEIGHT
     return (
         1 / capacity.cpus / whole if capacity.cpus else 0.0,

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class Power:
-    """The state of one CRM's fence agents. It runs nothing itself."""
+    """Tracks which nodes one CRM is switching off or has switched off. The caller runs the fence agents."""
 
     def __init__(self) -> None:
         self.off: dict[str, int] = {}
@@ -28,9 +28,10 @@ class Power:
         self._under_way: dict[str, int] = {}
 
     def due(self, records: Mapping[str, Record], lost: Collection[str]) -> dict[str, int]:
-        """Return the nodes to switch off now, with the versions of their fencing records.
+        """Return the nodes to switch off now, each with the version of its fencing record.
 
-        ``lost`` has the nodes whose guests are waiting.
+        ``lost`` contains the nodes that are being fenced. Later calls skip the nodes in the result until
+        ``ended`` is called for them.
         """
         present = {node: record.version for node, record in records.items()}
         self.off = {node: version for node, version in self.off.items() if present.get(node) == version}
@@ -43,13 +44,13 @@ class Power:
         return found
 
     def ended(self, node: str, version: int, *, switched_off: bool) -> None:
-        """Record how the agents of a node ended. After a failure, ``due`` returns the node again."""
+        """Record whether the fence agents switched ``node`` off. If not, ``due`` returns the node again."""
         self._under_way.pop(node, None)
         if switched_off:
             self.off[node] = version
 
     def to_switch_on(self, lost: Collection[str]) -> list[str]:
-        """Return, once each, the nodes that were switched off and whose guests have been taken over."""
+        """Return the switched-off nodes whose guests have been taken over. Each is returned only once."""
         found = [node for node in self.off if node not in lost]
         for node in found:
             del self.off[node]

@@ -1,4 +1,4 @@
-"""Finds reasons why a guest could not start on another node, so that HA can't manage it.
+"""Finds the reasons why a guest could not start on another node. HA refuses to manage such a guest.
 
     for sentence in obstacles("vm:100", volumes, home="n1", targets=["n2", "n3"]):
         ...
@@ -29,9 +29,9 @@ class Volume:
     """
     shared: bool
     disc: bool = False
-    """Whether it is a CD."""
+    """Whether the volume is in a CD-ROM drive."""
     excluded: bool = False
-    """Whether it has ``replicate=0``."""
+    """Whether the drive is excluded from replication (``replicate=0``)."""
 
 
 def targets(sid: str, home: str, constraints: Constraints, nodes: Collection[str]) -> list[str]:
@@ -80,7 +80,10 @@ def obstacles(sid: str, volumes: Iterable[Volume], home: str, targets: Sequence[
 
 
 def contradictions(sid: str, constraints: Constraints, members: Mapping[str, Collection[str]]) -> list[str]:
-    """Return why rules about a resource have no effect. ``members`` has the resources of each rule."""
+    """Return a sentence for each rule that names ``sid`` but is ignored because of a conflict.
+
+    ``members`` maps each rule's id to its resources.
+    """
     return [f"Rule '{id}': {why}" for id, why in constraints.conflicts if sid in members.get(id, ())]
 
 

@@ -4,7 +4,7 @@
     for outlook in prospects.outlooks():
         ...
 
-The answers are cached until something changes on which they depend.
+The predictions are cached until the store, the nodes or the replicas change.
 """
 
 from __future__ import annotations
@@ -43,7 +43,10 @@ class Prospects:
         self._kept: tuple[_Seen, tuple[Outlook, ...]] | None = None
 
     def outlooks(self) -> tuple[Outlook, ...]:
-        """Return the new nodes of each node's resources. Raises the errors of ``read_status``."""
+        """Predict for each node where its resources would go if it failed.
+
+        Raises the errors of ``read_status``.
+        """
         nodes = self._nodes()
         seen = _Seen(self._store.version, nodes, self._guests.replicas.coverage())
         if self._kept is None or self._kept[0] != seen:
@@ -66,7 +69,7 @@ class Prospects:
         }
 
     def situation(self) -> Situation:
-        """Return the facts that are the same for all nodes."""
+        """Return the cluster-wide state of HA that ``node_loss`` needs."""
         status: ManagerStatus = read_status(self._store)
         resources: dict[str, Resource] = self._guests.resources()
         daemons = reports.daemons_run(self._store)
@@ -74,7 +77,7 @@ class Prospects:
         return Situation(resources, status.resources, policy, daemons=daemons, disarmed=disarmed)
 
     def running(self) -> dict[str, list[int]]:
-        """Return the guests that run on each node."""
+        """Return a mapping from each node to the ids of its running VMs."""
         told = read_records(self._store)
         return {node: [one.vmid for one in some if one.status == "running"] for node, some in told.items()}
 

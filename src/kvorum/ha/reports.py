@@ -36,25 +36,28 @@ class Lost(msgspec.Struct, frozen=True):
     heard: int
     """When any node last heard the lost node."""
     certain: int | None = None
-    """When the lost node's guests have certainly stopped. ``None`` if that is not known yet."""
+    """The time by which the lost node's guests are certain to have stopped, or ``None`` if not known yet."""
 
 
 class CrmReport(msgspec.Struct, frozen=True):
-    """The report of a node's CRM. ``master_node`` in ha/manager_status names the one that decides."""
+    """The report of a node's CRM. Only one CRM decides; ``master_node`` in ha/manager_status names it."""
 
     timestamp: int
     """Unix seconds."""
     lost: Mapping[str, Lost] = {}
     """The nodes that are being fenced."""
     waiting: Mapping[str, Wait] = {}
-    """What resources are waiting for, if this CRM decides. At most ``MOST_WAITING`` of them."""
+    """What each waiting resource waits for, by resource id.
+
+    Only the deciding CRM fills this in, with at most ``MOST_WAITING`` entries.
+    """
 
 
 class LrmReport(msgspec.Struct, frozen=True):
     """The report of a node's LRM."""
 
     state: str
-    """``active``: it holds a lease and runs resources. ``idle``: it has no lease."""
+    """``active`` if the node holds a lease and runs resources, otherwise ``idle``."""
     mode: Mode
     timestamp: int
     """Unix seconds."""
@@ -65,7 +68,7 @@ class LrmReport(msgspec.Struct, frozen=True):
     others: Usage = NOTHING
     """The configured CPUs and memory of the running guests that HA does not manage."""
     slow: str = ""
-    """Why the node does not use the requested short times, as a sentence."""
+    """Why the node can't use the short timeouts of ``timing=fast``, as a sentence (otherwise empty)."""
 
 
 _Report = TypeVar("_Report", CrmReport, LrmReport)

@@ -28,10 +28,10 @@ from kvorum.ha.waits import Cause, Wait
 
 @dataclass(frozen=True, slots=True)
 class Facts:
-    """Everything on which a round is based."""
+    """The input of one round of the manager's decisions."""
 
     nodes: Mapping[str, Node]
-    """Every node of the cluster. A node that has left it counts as off."""
+    """All nodes of the cluster, by name. A node that is missing here was removed, and counts as off."""
     resources: Mapping[str, Resource]
     constraints: Constraints = field(default_factory=Constraints)
     scheduler: Scheduler = field(default_factory=Scheduler)
@@ -39,7 +39,7 @@ class Facts:
     now: float = 0.0
     """Unix seconds."""
     round_seconds: float = 10.0
-    """The length of a round, for options that are given in rounds."""
+    """The seconds that count as one round in options such as ``Scheduler.hold``."""
 
 
 class Lock(StrEnum):
@@ -47,9 +47,9 @@ class Lock(StrEnum):
 
     NONE = "none"
     REMOVE = "remove"
-    """The operation ended with the node, and nothing has to be repaired."""
+    """The lock is removed: its operation died with the node and left nothing to repair."""
     SETTLE = "settle"
-    """The new node completes or undoes the operation before it starts the guest."""
+    """The lock stays, and the new node completes or undoes its operation before it starts the guest."""
     KEEP = "keep"
 
 
@@ -73,9 +73,10 @@ UNFINISHED = frozenset({"create", "clone"})
 
 @dataclass(frozen=True, slots=True)
 class Takeover:
-    """Gives the configuration of a guest to another node, in one transaction with the manager's record.
+    """The decision to move a guest's configuration from a lost node to another node.
 
-    The transaction expects the version of the source's fencing record and that of the configuration.
+    It is written in one transaction with the manager's record. That transaction fails if the source's fencing
+    record or the guest's configuration has changed.
     """
 
     sid: str
@@ -93,7 +94,7 @@ class Decisions:
     status: ManagerStatus
     takeovers: tuple[Takeover, ...] = ()
     requests: Mapping[str, Request] = field(default_factory=dict)
-    """The states to write to ha/resources.cfg."""
+    """The new requested states to write to ha/resources.cfg, by resource id."""
     fence: frozenset[str] = frozenset()
     """The nodes that need a fencing record."""
     events: tuple[Event, ...] = ()
@@ -121,7 +122,7 @@ class Round:
         self.events: list[Event] = []
         self.waiting: dict[str, Wait] = {}
         self.confirmed_off = set[str]()
-        """The lost nodes that are off, according to an administrator."""
+        """The lost nodes that an administrator has confirmed to be off."""
         self.again_at: float | None = None
         self.changed = set[str]()
         """The resources whose record changed in this pass."""
@@ -148,12 +149,12 @@ class Round:
         return found is None or found.silent
 
     def fenced(self, node: str) -> bool:
-        """Return whether no guest that HA protected runs on the node any more."""
+        """Return whether all guests that HA protected on the node have certainly stopped."""
         found = self.facts.nodes.get(node)
         return found is None or found.fenced or found.off or node in self.confirmed_off
 
     def off(self, node: str) -> bool:
-        """Return whether no guest at all runs on the node any more."""
+        """Return whether all guests on the node have certainly stopped, including unprotected ones."""
         found = self.facts.nodes.get(node)
         return found is None or found.off or node in self.confirmed_off
 
@@ -172,7 +173,7 @@ class Round:
         return member and node in self.maintenance and self.nodes.get(node) is NodeState.MAINTENANCE
 
     def result(self, status: Status) -> Result | None:
-        """Return the result of the present order if its LRM has reported it."""
+        """Return the LRM's result for a resource's current order, or ``None`` if none was reported yet."""
         node = self.facts.nodes.get(status.node)
         return node.results.get(status.uid) if node else None
 
@@ -187,7 +188,10 @@ class Round:
         failed_nodes: tuple[str, ...] | None = None,
         maintenance_node: str | None = None,
     ) -> None:
-        """Change the state of a resource, or give its LRM the same order again."""
+        """Set a resource's state, and give its LRM a new order (a new ``uid``).
+
+        If ``state`` is the current state, the LRM carries out the same action again.
+        """
         old = self.statuses[sid]
         self.number += 1
         moves = state in MOVING or old.state in MOVING
@@ -219,7 +223,7 @@ class Round:
         self.again_at = moment if self.again_at is None else min(self.again_at, moment)
 
     def amend(self, sid: str, **values: object) -> Status:
-        """Change details of a resource's record. Its LRM gets no new order."""
+        """Change fields of a resource's status without giving its LRM a new order. Return the new status."""
         new = replace(self.statuses[sid], **values)  # type: ignore[arg-type]
         self.put(sid, new)
         return new

@@ -1,10 +1,11 @@
-"""Decides where resources may run, and which of them together: node and resource affinity.
+"""Implements affinity rules, which say on which nodes resources may run and which of them share a node.
 
     constraints = compile_rules([*rules, *group_rules(groups, resources)], nodes)
 
-Rules that contradict each other are ignored, with a sentence for each (``Constraints.conflicts``). The others
-are converted for the placement: overlapping keep-together rules become one. What applies to one member of a
-keep-together rule (its nodes, and the resources that it keeps away from) applies to all of them.
+Rules that contradict each other are ignored, and ``Constraints.conflicts`` gives the reason for each. The
+remaining rules are compiled into the form that placement needs. Overlapping keep-together rules are merged.
+If one resource of a keep-together rule is bound to certain nodes or kept apart from other resources, the same
+applies to all resources of that rule.
 """
 
 from __future__ import annotations
@@ -83,13 +84,13 @@ def group_rules(groups: Iterable[Group], resources: Iterable[Resource]) -> list[
 
 
 def obey_group(resource: Resource, groups: Mapping[str, Group]) -> Resource:
-    """Return the resource with the failback setting of its group."""
+    """Return the resource, with failback disabled if its group has ``nofailback``."""
     group = groups.get(resource.group)
     return resource if group is None or group.failback else replace(resource, failback=False)
 
 
 def compile_rules(rules: Collection[Rule], nodes: Collection[str]) -> Constraints:
-    """Return the combined constraints of the rules. ``nodes`` has all nodes of the cluster."""
+    """Return the combined constraints of the rules. ``nodes`` lists all nodes of the cluster."""
     conflicts = _conflicts(rules, nodes)
     left = [rule for rule in rules if rule.id not in conflicts]
     pairs = [rule for rule in left if isinstance(rule, ResourceAffinity)]
@@ -116,7 +117,7 @@ def compile_rules(rules: Collection[Rule], nodes: Collection[str]) -> Constraint
 
 
 def _joined(sets: Iterable[frozenset[str]]) -> list[frozenset[str]]:
-    """Join sets that share a member, directly or through others."""
+    """Merge overlapping sets until all remaining sets are disjoint."""
     set_of: dict[str, set[str]] = {}
     for members in sets:
         touched = {id(found): found for sid in members if (found := set_of.get(sid)) is not None}
@@ -177,7 +178,7 @@ def _together_and_apart(
     apart: Collection[ResourceAffinity],
     conflict: _Conflict,
 ) -> None:
-    """Find rules that keep the same two resources together and apart."""
+    """Report a conflict where one rule keeps two resources together and another keeps them apart."""
     number_of = {sid: number for number, (members, _) in enumerate(partners) for sid in members}
     against = defaultdict[int, list[ResourceAffinity]](list)
     for rule in apart:
@@ -199,7 +200,7 @@ def _nodes_of_partners(
     rule_of: Mapping[str, NodeAffinity],
     conflict: _Conflict,
 ) -> None:
-    """Find resource rules that the members' node rules make impossible."""
+    """Report a conflict where node rules make it impossible to keep resources together or apart."""
     for members, rules in partners:
         bound = {rule_of[sid].id: rule_of[sid] for sid in members if sid in rule_of}
         if len(bound) > 1:

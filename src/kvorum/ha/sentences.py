@@ -1,4 +1,7 @@
-"""Describes a round's events in words: all of them for the journal, important ones for the cluster's log."""
+"""Turns the manager's events into log messages.
+
+All events go to the journal, and the important ones also go to the cluster's log.
+"""
 
 from __future__ import annotations
 
@@ -63,7 +66,7 @@ LOGGED: Mapping[str, Severity] = {
     "start_all_nodes_tried": Severity.ERROR,
     "recovery_policy_failed": Severity.ERROR,
 }
-"""The events for the cluster's log."""
+"""The kinds of events that also go to the cluster's log, each with its severity."""
 
 
 def sentence(event: Event) -> str:

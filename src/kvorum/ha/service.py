@@ -1,4 +1,8 @@
-"""Starts the parts of HA in pvedaemon: requests to HA, and the agent for this node's guests."""
+"""Starts the parts of HA that run in pvedaemon.
+
+One part turns commands such as ``qm start`` into requests to HA. The other is the agent that starts, stops
+and moves this node's guests.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,7 @@ from kvorum.tasks import TaskRunner
 
 @asynccontextmanager
 async def running(services: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
-    """Register ``HighAvailability`` and the agent, which does nothing without pve-ha-lrm."""
+    """Register ``HighAvailability`` and run the guest agent, which is idle unless pve-ha-lrm is running."""
     services.add(HighAvailability, ManagedGuests(store))
     services.get(HostGuests).resume()  # this needs to know which guests HA starts
     if (conditions := services.find(Conditions)) is not None:

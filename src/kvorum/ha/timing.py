@@ -1,4 +1,4 @@
-"""Defines the times that keep a guest from running twice, in seconds."""
+"""Defines the timeouts that keep a guest from running twice. All values are in seconds."""
 
 from __future__ import annotations
 
@@ -7,21 +7,22 @@ from dataclasses import dataclass, replace
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """How long nodes wait for each other.
+    """The intervals and timeouts of heartbeats, leases and fencing, in seconds.
 
-    A node may use a shorter lease and watchdog time. Its heartbeats say so, and the others wait accordingly.
+    A node may use a shorter lease and watchdog timeout than the default. It announces them in its heartbeats,
+    and the other nodes adjust how long they wait before a takeover.
     """
 
     interval: float = 1.0
     """The time between two heartbeats."""
     lease: float = 5.0
-    """The time for which a node may run resources after it sent a heartbeat that a majority confirmed."""
+    """How long a lease lasts, counted from the sending of a heartbeat that a majority has confirmed."""
     watchdog: float = 5.0
-    """The time after which the watchdog resets a node that does not feed it, as the driver reports it."""
+    """The watchdog's timeout as its driver reports it: the time from the last feeding to the reset."""
     margin: float = 2.0
-    """A reserve for clocks of different speed, and for a process that is paused at the worst moment."""
+    """A safety margin for clock drift, and for a process that is paused at the worst moment."""
     silence: float = 3.0
-    """The time after which a node that no other node hears is fenced."""
+    """How long all other nodes must have missed a node's heartbeats before its fencing begins."""
     qdevice: float = 3.6
     """The time for which a node may still rely on the QDevice's vote after another node got the vote.
 
@@ -37,15 +38,16 @@ class Timing:
 
     @property
     def fenced(self) -> float:
-        """Return the time after its last confirmed heartbeat at which a node has certainly been reset."""
+        """The seconds from a node's last confirmed heartbeat until the node is certain to be reset."""
         return self.lease + self.watchdog + self.margin
 
 
 def times(usual: Timing, *, fast: bool, armed: float | None) -> Timing:
-    """Return the times for a node's next heartbeat. ``armed`` is the timeout of its armed watchdog.
+    """Return the timeouts that a node announces in its next heartbeat.
 
-    If the watchdog's timeout gets shorter, set it before this call. If it gets longer, set it only when the
-    watchdog is next armed, to ``Lease.watchdog``.
+    ``armed`` is the watchdog's current timeout, or ``None`` if the watchdog is not armed. To shorten that
+    timeout, set it on the device before this call. To lengthen it, wait until the watchdog is next armed, and
+    use ``Lease.watchdog`` then.
     """
     timing = FAST if fast else usual
     if armed is None:
@@ -54,4 +56,7 @@ def times(usual: Timing, *, fast: bool, armed: float | None) -> Timing:
 
 
 FAST = Timing(interval=0.5, lease=2.0, watchdog=2.0)
-"""The times of a node whose watchdog and network allow them (``ha: timing=fast`` in datacenter.cfg)."""
+"""The short timeouts (``ha: timing=fast`` in datacenter.cfg).
+
+A node uses them only if its watchdog and network are fast enough.
+"""

@@ -21,7 +21,7 @@ from kvorum.ha.waits import Cause
 
 NO_REPLICA = "No other node that is online has a complete replica of its disks."
 RETRY_SECONDS, MAX_RETRY_SECONDS = 10, 600
-"""The first and the longest delay before a failed move is retried. It doubles after each failure."""
+"""The first and the longest delay before a failed move is retried. The delay doubles with each failure."""
 
 
 def step(round: Round, sid: str) -> None:
@@ -38,7 +38,7 @@ def step(round: Round, sid: str) -> None:
 
 
 def wanted(round: Round, sid: str) -> State:
-    """Return the next state for the administrator's request: ``started`` or ``request_stop``."""
+    """Return the state that leads to the resource's requested state: ``started`` or ``request_stop``."""
     request = round.resources[sid].request
     return State.STARTED if request is Request.STARTED else State.REQUEST_STOP
 
@@ -84,7 +84,7 @@ def _started(round: Round, sid: str, status: Status) -> None:
 
 
 def _start_failed(round: Round, sid: str, status: Status) -> None:
-    """Try the next node, if the resource may still be relocated."""
+    """Handle a failed start: try another node, or enter ``error`` once ``max_relocate`` is used up."""
     failed = (*status.failed_nodes, status.node)
     if len(failed) > round.resources[sid].max_relocate:
         round.say("recovery_policy_failed", service=sid, nodes=failed)

@@ -17,7 +17,7 @@ class Cause(StrEnum):
     FENCING = "fencing"
     """The guest may still run on its lost node."""
     UNPROTECTED = "unprotected"
-    """HA did not protect the guest on its lost node, so an administrator must confirm that node is off."""
+    """The guest was unprotected when its node was lost. HA waits until the node is known to be off."""
     RETURNING = "returning"
     """A node that has newer data of the guest is starting."""
     RULES = "rules"
@@ -31,7 +31,7 @@ class Cause(StrEnum):
     AGENT = "agent"
     """The LRM of the resource's node does not work."""
     ERROR = "error"
-    """An administrator has to find the cause of a failure."""
+    """The resource is in the ``error`` state, and waits for an administrator to disable it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,4 +42,4 @@ class Wait:
     """A ``Cause``, or an unknown cause from a later version of Kvorum."""
     sentence: str
     until: int | None = None
-    """Unix seconds."""
+    """When the wait ends, in Unix seconds, or ``None`` if that is not known."""

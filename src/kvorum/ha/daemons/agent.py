@@ -1,7 +1,7 @@
 """Carries out the HA manager's decisions about this node's guests, in pvedaemon.
 
-It starts a guest only with a grant from pve-ha-lrm: the node has a lease, and the watchdog is armed. Each
-action is an ordinary task, so it has a log and can be stopped.
+The agent starts a guest only with a *grant* from pve-ha-lrm, which confirms that the node has a lease and
+that the watchdog is armed. Each action is an ordinary task, so it has a log and can be stopped.
 """
 
 from __future__ import annotations
@@ -35,10 +35,10 @@ log = logging.getLogger(__name__)
 
 REPORT_S = 10.0
 PROTECTED_S = 15.0
-"""Seconds for which a move waits until its target can protect the guest."""
+"""How many seconds a move waits for the target node to get a lease and arm its watchdog."""
 LOOK_S = 0.1
 AGAIN_S = 1.0
-"""Seconds until the next attempt after a failed action, or without an LRM."""
+"""Seconds before a failed action, or a failed connection to pve-ha-lrm, is retried."""
 
 
 class Guests(Protocol):
@@ -48,7 +48,7 @@ class Guests(Protocol):
         """Return the guests whose QEMU runs here."""
 
     def busy(self, vmid: int) -> bool:
-        """Return whether an operation is at work on a guest now. A lock that was left behind is none."""
+        """Return whether an operation is running on the guest. A stale lock does not count."""
 
     def on_change(self, callback: Callable[[], None]) -> None:
         """Call ``callback`` whenever a guest starts or ends here."""
@@ -57,7 +57,10 @@ class Guests(Protocol):
         """Start a guest."""
 
     async def stop(self, vmid: int, timeout: int | None, log: TaskLog) -> None:
-        """Shut a guest down, and switch it off after ``timeout`` seconds or the time in its settings."""
+        """Shut a guest down, and force it off after ``timeout`` seconds.
+
+        If ``timeout`` is ``None``, the guest's configured shutdown timeout applies.
+        """
 
     async def migrate(self, vmid: int, target: str, log: TaskLog) -> None:
         """Move a guest to another node, whether it is running or not."""
@@ -78,7 +81,7 @@ class GuestAgent:
         *,
         note: Callable[[str, Severity], None] = lambda text, severity: None,
     ) -> None:
-        """``note`` writes to the cluster's log."""
+        """Create the agent. ``socket`` is pve-ha-lrm's socket, and ``note`` writes to the cluster's log."""
         self._store, self._guests, self._tasks, self._socket = store, guests, tasks, socket
         self._note = note
         self._facts = GuestFacts(store)
@@ -88,7 +91,7 @@ class GuestAgent:
         self._released = False
         """Whether the LRM may disarm the watchdog."""
         self._final: Expect | None = None
-        """The latest manager's record that the store has confirmed."""
+        """The latest version of the manager's record that the store has confirmed."""
         self._confirming: asyncio.Task[None] | None = None
         self._jobs: dict[str, asyncio.Task[None]] = {}
         self._retry_at: dict[str, float] = {}
@@ -97,7 +100,7 @@ class GuestAgent:
         guests.on_change(self._changed.set)
 
     async def run(self) -> None:
-        """Work until cancelled. Without an LRM on this node, it does nothing."""
+        """Carry out the manager's decisions until cancelled. The agent is idle while pve-ha-lrm is down."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch("ha"))
             group.create_task(self._watch("nodes"))
@@ -172,7 +175,7 @@ class GuestAgent:
         await self._report(needed, running - managed)
 
     def _is_final(self) -> bool:
-        """Return whether the store has confirmed the manager's record. If not, request that."""
+        """Return whether the store has confirmed the manager's current record. If not, ask it to confirm."""
         record = Expect.as_read(MANAGER_STATUS, self._store.read(MANAGER_STATUS))
         if self._final != record and (self._confirming is None or self._confirming.done()):
             self._confirming = asyncio.create_task(self._confirm(record), name="HA: confirm the record")
@@ -187,11 +190,11 @@ class GuestAgent:
         self._changed.set()
 
     def _granted(self) -> bool:
-        """Return whether this node has a lease and the store's state at the last check is final."""
+        """Return whether this node has a lease and the files that ``_step`` read can't be rolled back."""
         return time.monotonic() < self._grant.until and self._version <= self._grant.version
 
     def _begin(self, job: Job, resources: Mapping[str, Resource]) -> None:
-        """Carry a job out as a task, unless there is already one for this guest, or it has to wait."""
+        """Start a task for a job, unless the guest already has a running job or the job has to wait."""
         if job.sid in self._jobs or job.sid in self._retry_at:
             return
         if self._gives_way(job):
@@ -200,7 +203,7 @@ class GuestAgent:
         self._jobs[job.sid] = asyncio.create_task(self._carry_out(job, resources), name=f"HA: {job.sid}")
 
     def _gives_way(self, job: Job) -> bool:
-        """Return whether the job is a start, and another operation holds the guest or has started it.
+        """Return whether a start job must wait, because the guest is busy or is already running again.
 
         A rollback or a backup may stop a guest for a while. That is not a failed start.
         """
@@ -255,7 +258,7 @@ class GuestAgent:
                 return Work("qmigrate", str(vmid), relocate)
 
     async def _protected_on(self, node: str) -> None:
-        """Wait until a node has a lease and an armed watchdog. Raises ``KvorumError`` if it gets none."""
+        """Wait until ``node`` has a lease and an armed watchdog. Raises ``KvorumError`` after a timeout."""
         for _ in range(round(PROTECTED_S / LOOK_S)):
             report = reports.lrm_reports(self._store).get(node)
             if report is not None and report.state == "active":
@@ -268,7 +271,7 @@ class GuestAgent:
     async def _report(self, needed: bool, others: Collection[str]) -> None:
         """Publish the state of this LRM when it changes, and otherwise every ``REPORT_S`` seconds.
 
-        ``others`` has the guests that run here outside of HA.
+        ``others`` contains the ids of the guests that run on this node but are not managed by HA.
         """
         what = (
             "active" if needed and self._grant.until else "idle",
@@ -301,7 +304,7 @@ def _extended(before: Grant, now: Grant) -> Grant:
 def _strays(
     node: str, status: ManagerStatus, resources: Mapping[str, Resource], running: set[str]
 ) -> list[Job]:
-    """Return jobs that stop the guests that run here but belong to another node, which may start them."""
+    """Return stop jobs for guests that run here although their assigned node may start them too."""
     return [
         Job(Action.STOP, sid, "", timeout=0)
         for sid in sorted(running & resources.keys())

@@ -19,14 +19,14 @@ KEY, KEY_BYTES = "priv/ha.key", 32
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """The nodes of the cluster, as corosync.conf has them."""
+    """The votes and addresses of the cluster's nodes, from corosync.conf."""
 
     ballot: Ballot
     links: Mapping[str, Mapping[int, str]] = field(default_factory=dict)
     """Each node's addresses by link."""
 
     def routes(self, own: str) -> list[tuple[str, str]]:
-        """Return pairs of this node's address and another node's, for each link to each node."""
+        """Return a (local address, remote address) pair for each link from node ``own`` to another node."""
         mine = self.links.get(own, {})
         return [
             (mine[link], address)
@@ -74,7 +74,10 @@ class DeviceVote:
 
     def __init__(self) -> None:
         self.since: float | None = None
-        """The time from which no node outside this partition can rely on that vote, or ``None``."""
+        """The time since which no node outside this partition can rely on the device's vote.
+
+        ``None`` if this partition does not need the vote, or can't use it yet.
+        """
         self._version = 0
 
     def see(self, membership: Membership, ballot: Ballot, now: float) -> None:
@@ -89,7 +92,7 @@ class DeviceVote:
 
 
 async def read_key(store: Store) -> bytes:
-    """Return the key of the heartbeats, and make it if it is missing. Raises ``KvorumError``."""
+    """Return the key that encrypts heartbeats, and create it if it is missing. Raises ``KvorumError``."""
     file = store.read(KEY)
     if file is not None and len(file.data) == KEY_BYTES:
         return file.data

@@ -1,8 +1,9 @@
 """pve-ha-crm: decides for the whole cluster what happens to its resources.
 
-The daemon runs on every node, but only the one on the online node with the lowest id decides, once a second
-while there are resources. Each round writes all its decisions in one transaction, which expects the state
-that they were based on. So two managers that decide at the same time do no harm.
+The daemon runs on every node, but only the instance on the online node with the lowest id makes decisions.
+While there are resources, it runs a round of decisions once a second. Each round is written in one
+transaction, which fails if the state that the round was based on has changed. So two managers that decide at
+the same time do no harm.
 """
 
 from __future__ import annotations
@@ -48,11 +49,11 @@ REPORT_S = 10.0
 AGAIN_S = 1.0
 LOST_S = 0.25
 LOAD_S = 10.0
-"""Seconds until the measured load is compared again."""
+"""Seconds between two checks of the nodes' measured load, for automatic rebalancing."""
 
 
 class Crm:
-    """The manager's rounds on this node."""
+    """The HA manager daemon of this node. It runs rounds of decisions while this node is the deciding one."""
 
     def __init__(
         self,
@@ -63,7 +64,7 @@ class Crm:
         say: Callable[[Event], None] = lambda event: None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        """``say`` is called with each event of a round that was written."""
+        """Create the manager. ``say`` is called with each event of a round, once the round is written."""
         self._store, self._socket, self._say, self._clock = store, socket, say, clock
         self._timing = timing or Timing()
         self._facts = GuestFacts(store)
@@ -76,7 +77,7 @@ class Crm:
         self._reported = 0.0
         self._last_report = CrmReport(0)
         self._waiting: Mapping[str, Wait] = {}
-        """What resources are waiting for since the latest decisions."""
+        """What each waiting resource waits for according to the latest round, by resource id."""
         self._basis: object = None
         self._again_at: float | None = None
         self._device = DeviceVote()
@@ -107,7 +108,7 @@ class Crm:
         return min(LOST_S, self._timing.interval) if lost else self._timing.interval
 
     async def _listen(self) -> None:
-        """Receive all heartbeats of this node's LRM. Without an LRM, this node fences no other."""
+        """Receive the heartbeats that this node's LRM forwards. Without them, this CRM can't fence nodes."""
         while True:
             with contextlib.suppress(OSError):
                 async with connected(self._socket) as link:
@@ -140,7 +141,7 @@ class Crm:
             self._reported, self._last_report = self._clock(), report
 
     def _lost_nodes(self) -> dict[str, Lost]:
-        """Return since when the nodes with a fencing record are silent, and when they are certainly off."""
+        """Map each node with a fencing record to when it was last heard and when it is certainly off."""
         members, now, wall = self._members(), self._clock(), time.time()
         lost = {}
         for node, version in records.versions(self._store).items():
@@ -257,8 +258,9 @@ class Crm:
     def _operations(
         self, what: Transaction, decisions: Decisions, orders: File | None
     ) -> tuple[list[Operation], list[Expect], list[Event]]:
-        """Return the store's transaction, and further events to report when it is written.
+        """Translate a round's decisions into a transaction of the store.
 
+        Returns the operations, the expected file versions, and additional events to report after the commit.
         The list of operations is empty if there is nothing to write.
         """
         store, operations, events = self._store, list[Operation](), list[Event]()
@@ -292,7 +294,7 @@ class Crm:
 
 
 def _known(lost: Mapping[str, Lost]) -> dict[str, bool]:
-    """Return for each lost node whether its reset time is known. A change of this is reported at once."""
+    """Map each lost node to whether its reset time is known. The CRM reports at once when this changes."""
     return {node: each.certain is not None for node, each in lost.items()}
 
 

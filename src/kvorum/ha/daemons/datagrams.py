@@ -29,14 +29,14 @@ class Datagrams:
     """This node's sockets, one for each link."""
 
     def __init__(self, on_data: Callable[[bytes], None]) -> None:
-        """``on_data`` is called with each decrypted datagram."""
+        """Start without sockets. ``on_data`` is called with the decrypted content of each datagram."""
         self._on_data = on_data
         self._sockets: dict[str, socket.socket] = {}
         self._cipher: AESGCM | None = None
         self._key = b""
 
     def open(self, key: bytes, addresses: Iterable[str]) -> None:
-        """Listen only at these addresses of this node. An address that can't be used is skipped."""
+        """Listen on these local addresses, and close all other sockets. Unusable addresses are skipped."""
         if key != self._key:
             self._key, self._cipher = key, AESGCM(key)
         wanted = set(addresses)
@@ -56,7 +56,7 @@ class Datagrams:
             self._close(address)
 
     def send(self, data: bytes, routes: Iterable[tuple[str, str]]) -> None:
-        """Send data over pairs of this node's and another node's address. What can't be sent now is lost."""
+        """Send ``data`` over each (local address, remote address) route. Failed sends are not retried."""
         if self._cipher is None:
             return
         nonce = os.urandom(_NONCE_BYTES)

@@ -14,13 +14,13 @@ from pathlib import Path
 FILE = "ha-disk-check"
 EVERY_S = 10.0
 PATIENCE_S = 30.0
-"""Seconds after the last successful write at which the node counts as broken."""
+"""The node counts as broken when no write has succeeded for this many seconds."""
 
 CLOSE_S = 1.0
 
 
 class DiskCheck:
-    """Writes a block every few seconds. Call ``look`` once a second."""
+    """Tests the system disk by writing a block every few seconds. Call ``look`` once a second."""
 
     def __init__(self, folder: Path, clock: Callable[[], float]) -> None:
         self._file, self._clock = folder / FILE, clock
@@ -32,7 +32,7 @@ class DiskCheck:
         """Whether a write has succeeded since the daemon started."""
 
     def look(self) -> None:
-        """Start a write when it is time. A write that hangs is not replaced by another."""
+        """Start the next test write if it is due and the previous write has finished."""
         now = self._clock()
         if self._task is not None and not self._task.done():
             return
@@ -45,14 +45,14 @@ class DiskCheck:
         self._begun, self._succeeded = None, self._clock()
 
     async def close(self) -> None:
-        """Wait for a write in progress. One that hangs is abandoned."""
+        """Wait up to ``CLOSE_S`` seconds for a write in progress, then cancel it."""
         if self._task is not None:
             await asyncio.wait({self._task}, timeout=CLOSE_S)
             self._task.cancel()
 
     @property
     def trouble(self) -> str:
-        """Return why the node has to be reset, or an empty text."""
+        """The reason why the node has to be reset, or an empty string if the disk works."""
         passed = self._clock() - self._succeeded
         if passed <= PATIENCE_S:
             return ""

@@ -26,7 +26,7 @@ from kvorum.store.options import cluster_option
 
 
 class GuestFacts:
-    """The resources with data from their guests' configurations. Each configuration is parsed once."""
+    """Reads the HA resources and their guests' configurations. Parsed configurations are cached."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -34,7 +34,7 @@ class GuestFacts:
         self.replicas = ReplicaFacts(store)
 
     def resources(self, *, measured: bool = False) -> dict[str, Resource]:
-        """Return the resources of ha/resources.cfg, by id. With ``measured``, also what they use now."""
+        """Return the resources of ha/resources.cfg by id. ``measured`` adds their CPU and memory usage."""
         configured = config.resources(read_file(self._store, RESOURCES)).entries
         groups = config.groups(read_file(self._store, GROUPS)).entries
         resources = {sid: obey_group(each, groups) for sid, each in configured.items()}
@@ -64,14 +64,14 @@ class GuestFacts:
         return max((file.version for file in files if file is not None), default=0)
 
     def shutdown_policy(self) -> Policy:
-        """Return the policy in datacenter.cfg (``ha: shutdown_policy=``). A wrong value counts as none."""
+        """Return ``ha: shutdown_policy`` of datacenter.cfg, or ``conditional`` if missing or invalid."""
         with contextlib.suppress(ValueError, KvorumError):
             options = property_string.parse(cluster_option(self._store, "ha"), "")
             return Policy(options.get("shutdown_policy", ""))
         return Policy.CONDITIONAL
 
     def homes(self, resources: Iterable[str]) -> dict[str, tuple[str, File]]:
-        """Return the node and the configuration of each resource whose guest exists."""
+        """Map each resource id to the guest's node and configuration file. Missing guests are left out."""
         nodes, found = owners(self._store.guests()), {}
         for sid in resources:
             if (node := nodes.get(vmid_of(sid))) is not None:

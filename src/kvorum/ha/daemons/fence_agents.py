@@ -20,7 +20,7 @@ from kvorum.store import Store
 FOLDER = Path("/usr/sbin")
 TIMEOUT_S = 40.0
 _OFF = 2
-"""The exit status of ``status`` for a machine that is off."""
+"""The exit status with which a fence agent answers the action ``status`` if the machine is off."""
 
 
 def secret_path(device: str) -> str:
@@ -34,10 +34,11 @@ def devices_of(store: Store, node: str) -> list[list[FenceDevice]]:
 
 
 async def switch(store: Store, node: str, action: str) -> str:
-    """Switch a node ``off`` or ``on``, and return the devices that did it.
+    """Switch a node ``off`` or ``on``, and return the names of the devices used, separated by commas.
 
-    ``off`` ends with the first level that succeeds. ``on`` goes through all levels in reverse order, because
-    any of them may have cut the power. Raises ``KvorumError`` with all errors if no level succeeded.
+    ``off`` stops after the first level that succeeds. ``on`` goes through all levels in reverse order,
+    because any of them may have cut the power. If no level succeeds, raises ``KvorumError`` with the errors
+    of all devices.
     """
     found = devices_of(store, node)
     switched, failures = list[str](), list[str]()
@@ -58,12 +59,16 @@ async def switch(store: Store, node: str, action: str) -> str:
 
 
 async def power_state(store: Store, device: FenceDevice) -> str:
-    """Return whether a device reports its machine as ``on`` or ``off``. Raises ``KvorumError``."""
+    """Ask a device for its machine's power state, and return ``on`` or ``off``. Raises ``KvorumError``."""
     return "off" if await run(store, device, "status", fine=(0, _OFF)) == _OFF else "on"
 
 
 async def run(store: Store, device: FenceDevice, action: str, *, fine: Sequence[int] = (0,)) -> int:
-    """Run a device's agent and return its exit status. Raises ``KvorumError`` if it is not in ``fine``."""
+    """Run a device's fence agent with ``action``, and return the exit status.
+
+    Raises ``KvorumError`` if the agent can't be started, times out, or exits with a status that is not in
+    ``fine``.
+    """
     file = store.read(secret_path(device.id))
     secret = file.text if file is not None else ""
     try:
@@ -94,7 +99,7 @@ _PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 
 
 def _without(text: str, secret: str) -> str:
-    """Return an agent's output without the passwords that it may repeat."""
+    """Return a fence agent's output with the passwords from ``secret`` masked."""
     for line in secret.splitlines():
         if value := line.partition("=")[2]:
             text = text.replace(value, "…")

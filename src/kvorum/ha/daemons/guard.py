@@ -32,14 +32,15 @@ class Guard:
         self.resets = False
         """Whether the node is being reset. The watchdog is then neither fed nor disarmed."""
         self.trouble = ""
-        """Why the watchdog can't protect guests."""
+        """Why the watchdog can't protect guests (empty if no problem is known)."""
         self.why_slow = ""
-        """Why the watchdog can't fire soon enough for short times."""
+        """Why the watchdog can't use the short timeout of ``timing=fast`` (empty if no problem is known)."""
 
     def protect(self, lease: Lease | None, *, needed: bool, fast: bool) -> None:
-        """Feed the watchdog while the lease holds. Arm it first if it is ``needed``.
+        """Feed the watchdog if the lease holds. If ``needed`` is true, arm the watchdog first.
 
-        ``fast`` is whether the node uses short times.
+        Resets the node if the system disk has failed, or if the lease ends during the call. ``fast`` is
+        whether the node uses the short timeouts.
         """
         if lease is None or not lease.holds(self._clock()):
             if self.watchdog is None:
@@ -77,13 +78,13 @@ class Guard:
             self.watchdog = None
 
     def leave_armed(self) -> None:
-        """Close the watchdog, which resets the node unless another process feeds it in time."""
+        """Close the watchdog without disarming it. It resets the node unless a process feeds it in time."""
         if self.watchdog is not None:
             self.watchdog.leave_armed()
             self.watchdog = None
 
     def shorten(self) -> None:
-        """Give an armed watchdog the short timeout. If it refuses, ``why_slow`` says so."""
+        """Set the short timeout on an armed watchdog. If the driver refuses, set ``why_slow``."""
         if self.watchdog is not None and self.watchdog.timeout > FAST.watchdog:
             with contextlib.suppress(OSError):
                 self.watchdog.shorten(round(FAST.watchdog))
@@ -104,7 +105,7 @@ class Guard:
             if watchdog.timeout > longest and fast:
                 self.why_slow = _fires_late(watchdog)
                 self.disarm()
-                return False  # the next heartbeats promise the usual times
+                return False  # the next heartbeats announce the default timeouts
             if watchdog.timeout > longest:
                 self.disarm()
                 raise KvorumError(

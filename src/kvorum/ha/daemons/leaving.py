@@ -1,4 +1,4 @@
-"""Finds out why a daemon of HA has to end, and how long it may wait before it does."""
+"""Finds out why an HA daemon is being stopped, and defines how long it may delay its exit."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from asyncio.subprocess import DEVNULL, PIPE
 from kvorum.ha.agent import Leaving
 
 LEAVE_S = {Leaving.RESTART: 25.0, Leaving.REBOOT: 900.0, Leaving.POWER_OFF: 900.0}
-"""Seconds for which the daemon waits until the manager leaves this node's resources alone."""
+"""How many seconds an exiting LRM waits for its resources to be frozen, stopped or moved, by reason."""
 
 
 async def why_we_end() -> Leaving:

@@ -1,4 +1,4 @@
-"""Stores what a node's LRM has to know after a restart: the number of its run, and the end of its lease."""
+"""Stores what the LRM needs after a restart: its boot and start numbers, its lease, and the ballots."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from kvorum.ha.heartbeat import Incarnation
 BOOTS = "ha-boots.json"
 """The file with the latest boot number. It is in the node's state directory, so it survives a reboot."""
 BALLOTS = "ha-ballots.json"
-"""The file with the ballots in use. It is also in the state directory."""
+"""The file with the ballots in use. It is in the node's state directory, so it survives a reboot."""
 RUN = "ha-lrm.json"
 """The file with the daemon's latest run. It is in /run, so it is lost at a reboot."""
 
@@ -36,23 +36,23 @@ class Run(msgspec.Struct, frozen=True):
     boot: int
     start: int = 0
     lease_until: float = 0.0
-    """Seconds of CLOCK_MONOTONIC."""
+    """The end of the lease, in seconds of CLOCK_MONOTONIC."""
     needed: bool = False
     """Whether the node ran resources."""
     watchdog: float = 0.0
-    """``Lease.watchdog`` of that lease."""
+    """The longest watchdog timeout that the lease allows, in seconds (``Lease.watchdog``)."""
 
     @property
     def life(self) -> Incarnation:
-        """Return the run in the form that heartbeats use."""
+        """The boot and start numbers, which identify this run in heartbeats."""
         return Incarnation(self.boot, self.start)
 
 
 def begin(state: Path, run: Path) -> Run:
     """Record and return a new run, which inherits the previous run's lease. Blocks on disk I/O.
 
-    The number of a boot is at least the boot's time in Unix seconds. So it also grows if the disk is
-    read-only or new.
+    A new boot number is at least the boot time in Unix seconds. So boot numbers keep growing even if the disk
+    is read-only or was replaced.
     """
     before = _read(run / RUN, Run)
     if before is None:
@@ -67,20 +67,20 @@ def begin(state: Path, run: Path) -> Run:
 
 
 def keep(run: Path, what: Run) -> None:
-    """Write what the next run has to know. ``run`` is a directory on tmpfs. Raises ``OSError``."""
+    """Save ``what`` for the daemon's next start, in the tmpfs directory ``run``. Raises ``OSError``."""
     draft = run / f"{RUN}.new"
     draft.write_bytes(msgspec.json.encode(what))
     draft.replace(run / RUN)
 
 
 def ballots(state: Path, present: Ballot) -> list[Ballot]:
-    """Return the older ballots that an earlier run has kept."""
+    """Return the ballots older than ``present`` that the daemon saved before it restarted."""
     kept = _read(state / BALLOTS, list[Ballot]) or []
     return [ballot for ballot in kept if ballot.version < present.version]
 
 
 def keep_ballots(state: Path, kept: Sequence[Ballot]) -> None:
-    """Keep the ballots that some node may still use. Errors of a full or read-only disk are ignored."""
+    """Save the ballots that some node may still use. Errors, such as a full disk, are ignored."""
     with contextlib.suppress(OSError):
         durable.write(state / BALLOTS, msgspec.json.encode(kept))
 

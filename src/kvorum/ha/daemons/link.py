@@ -28,51 +28,54 @@ MAX_LINE = 1 << 20
 
 
 class Need(msgspec.Struct, frozen=True, tag="need"):
-    """From pvedaemon: whether this node runs resources or is about to."""
+    """pvedaemon's message to the LRM about whether this node needs a lease.
+
+    The node needs one if it runs resources or is about to run some.
+    """
 
     lease: bool
     runs: bool = False
     """Whether a resource runs here."""
     version: int = 0
-    """The version of the newest file on which pvedaemon acts."""
+    """The version of the newest file in the store that pvedaemon's decisions are based on."""
     frozen: bool = False
-    """Whether the manager leaves this node's resources alone, so that the LRM may end."""
+    """Whether the LRM may exit, because this node's resources are frozen, stopped or moved away."""
     final: bool = True
     """Whether the watchdog may be disarmed if no lease is needed (``agent.may_disarm``)."""
 
 
 class Subscribe(msgspec.Struct, frozen=True, tag="subscribe"):
-    """From pve-ha-crm: a request for all heartbeats."""
+    """pve-ha-crm's request that the LRM forward all heartbeats to it."""
 
 
 class Grant(msgspec.Struct, frozen=True, tag="grant"):
-    """From the LRM: until when guests may be started."""
+    """The LRM's permission for pvedaemon to start guests until the time ``until``, which is 0 if denied."""
 
     until: float
     version: int = 0
-    """The version up to which the store's state is final."""
+    """The version up to which the store's changes are acknowledged and can't be rolled back."""
     leaving: Leaving | None = None
-    """Why the LRM has to end. It ends as soon as the manager leaves the node's resources alone."""
+    """Why the LRM is exiting, or ``None`` if it isn't. Before it exits, it waits for ``Need.frozen``."""
     reason: str = ""
     """Why no guest may be started now, as a sentence."""
     slow: str = ""
-    """Why this node does not use the requested short times, as a sentence."""
+    """Why this node can't use the short timeouts of ``timing=fast``, as a sentence (otherwise empty)."""
 
 
 class SeenHeartbeat(msgspec.Struct, frozen=True, tag="heard"):
-    """From the LRM: a heartbeat that it sent or received."""
+    """A heartbeat that the LRM sent or received, forwarded to pve-ha-crm."""
 
     beat: WireBeat
 
 
 class Counting(msgspec.Struct, frozen=True, tag="counting"):
-    """From the LRM: the votes that some node may still use, the newest last."""
+    """The LRM's message to pve-ha-crm with the ballots that some node may still use, oldest first."""
 
     ballots: tuple[Ballot, ...]
 
 
 class LogText(msgspec.Struct, frozen=True, tag="told"):
-    """From pve-ha-crm: a text for the cluster's log, which pvedaemon writes."""
+    """A message for the cluster's log. pve-ha-crm sends it through the LRM to pvedaemon, which writes it."""
 
     text: str
     severity: int
@@ -83,18 +86,18 @@ _DECODER: msgspec.json.Decoder[Message] = msgspec.json.Decoder(Message)
 
 
 class Link:
-    """One connection, on either side."""
+    """One end of a connection to the LRM's socket. Both the LRM and its clients use this class."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader, self._writer = reader, writer
 
     def send(self, message: Message) -> None:
-        """Send a message. It is lost if the other side has gone or does not read."""
+        """Send a message. The message is dropped if the peer has disconnected or has stopped reading."""
         if not self._writer.is_closing() and self._writer.transport.get_write_buffer_size() < MAX_LINE:
             self._writer.write(msgspec.json.encode(message) + b"\n")
 
     async def messages(self) -> AsyncIterator[Message]:
-        """Yield the other side's messages until it has gone."""
+        """Yield the peer's messages until the peer disconnects."""
         with contextlib.suppress(OSError, ValueError):  # a line that is too long is a ``ValueError``
             while line := await self._reader.readline():
                 try:
@@ -109,7 +112,7 @@ class Link:
 
 @contextlib.asynccontextmanager
 async def connected(path: Path) -> AsyncIterator[Link]:
-    """Connect to the LRM of this node. Raises ``OSError`` if it is not running."""
+    """Connect to the LRM of this node. Raises ``OSError`` if the LRM is not running."""
     link = Link(*await asyncio.open_unix_connection(str(path), limit=MAX_LINE))
     try:
         yield link

@@ -1,9 +1,9 @@
 """pve-ha-lrm: sends this node's heartbeats, and maintains its lease and its watchdog.
 
-Once a second it sends a heartbeat on every link and through the store. While this node runs resources, it
-feeds the watchdog (``guard``), but only as long as the lease holds. So the node is reset before its guests
-start on another node. pvedaemon starts and stops the guests, and learns from this process until when it may
-do so (``link``).
+Once a second, the daemon sends a heartbeat on every link and through the store. While this node runs
+resources, the daemon feeds the watchdog (``guard``), but only as long as the lease holds. So the node is
+reset before its guests start on another node. The guests themselves are started and stopped by pvedaemon,
+which needs a time-limited grant from this daemon (``link``).
 
 If the cluster has no resources, the process sleeps until the store changes.
 """
@@ -59,7 +59,7 @@ BEAT_TTL_S = 10.0
 
 
 class Lrm:
-    """The lease and the watchdog of this node."""
+    """The daemon pve-ha-lrm, which sends this node's heartbeats and maintains its lease and watchdog."""
 
     def __init__(
         self,
@@ -93,7 +93,7 @@ class Lrm:
         self._background: dict[str, asyncio.Task[None]] = {}
         self._record = Memo(parse_record)
         self._received = deque[bytes](maxlen=128)
-        """The latest heartbeats of other nodes."""
+        """The heartbeats that were received most recently, to skip copies that arrive on a second path."""
         self._leaving: Leaving | None = None
         self._ended = False
 
@@ -119,10 +119,10 @@ class Lrm:
             await self._guard.disk.close()
 
     async def leave(self) -> None:
-        """Wait until this node's resources are frozen, and disarm the watchdog.
+        """Prepare to exit: wait until this node's guests need no protection, then disarm the watchdog.
 
-        If that takes too long, the watchdog stays armed, and resets the node unless the daemon returns in
-        time. A guest must not keep running without protection while the manager may start it on another node.
+        If the wait times out, the watchdog stays armed, and resets the node unless the daemon restarts in
+        time. This is necessary because the manager may start the guests on another node.
         """
         self._leaving = await why_we_end()
         self._changed.set()
@@ -141,7 +141,10 @@ class Lrm:
             self._guard.disarm()
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Serve pvedaemon or pve-ha-crm until the client disconnects. Its last ``Need`` stays in effect."""
+        """Serve one client, pvedaemon or pve-ha-crm, until it disconnects.
+
+        pvedaemon's last ``Need`` message stays in effect after the connection ends.
+        """
         link = Link(reader, writer)
         self._links.add(link)
         try:
@@ -168,7 +171,7 @@ class Lrm:
     # Every second
 
     def _awake(self) -> bool:
-        """Return whether any guest of the cluster is under HA."""
+        """Return whether heartbeats are needed: the cluster has HA resources, or this node needs a lease."""
         resources = self._store.read(RESOURCES)
         if not self._released or (resources is not None and resources.data.strip()):
             return True
@@ -195,7 +198,7 @@ class Lrm:
                 self._receive(published)
         self._protect()
         self._tell()
-        with contextlib.suppress(OSError):  # a full /run only loses the lease for a later run
+        with contextlib.suppress(OSError):  # if /run is full, a restarted daemon just needs a new lease
             life.keep(
                 self._paths.run,
                 life.Run(
@@ -208,7 +211,7 @@ class Lrm:
             )
 
     def _rest(self) -> None:
-        """Release everything, because no guest of the cluster is under HA."""
+        """Stop the heartbeats and disarm the watchdog, because no guest of the cluster is under HA."""
         if self._liveness is not None:
             self._liveness, self._cluster = None, None
             self._datagrams.close()
@@ -218,7 +221,7 @@ class Lrm:
         self._tell()
 
     async def _alive(self) -> Liveness:
-        """Return the state of the heartbeats, with the present nodes and votes."""
+        """Return the ``Liveness`` object, after creating it or updating its nodes and votes as needed."""
         cluster, now = read_cluster(self._store), self._clock()
         if self._liveness is None:
             self._received.clear()
@@ -289,12 +292,12 @@ class Lrm:
         self._needed |= self._guard.resets
 
     def _choose_times(self) -> None:
-        """Use short times if they are requested, and network and watchdog allow them."""
+        """Use the short timeouts if datacenter.cfg asks for them and the network and watchdog allow them."""
         why = "-"
         if wants_short_times(self._store):
             why = self._guard.why_slow or self._late_vote() or self._jitter.obstacle()
         if not why:
-            self._guard.shorten()  # before any heartbeat promises the short time
+            self._guard.shorten()  # before any heartbeat announces the short timeout
             why = self._guard.why_slow
         if self._fast is bool(why):
             self._fast = not why
@@ -332,7 +335,7 @@ class Lrm:
             self._later("question", self._ask)
 
     async def _ask(self) -> None:
-        """Answer ``Liveness.question`` with an acknowledged transaction."""
+        """Send the empty transaction that ``Liveness.question`` asks for, and record its acknowledgement."""
         liveness = self._liveness
         question = liveness.question if liveness is not None else None
         if liveness is not None and question is not None:
@@ -344,7 +347,7 @@ class Lrm:
             self._tell()
 
     def _later(self, name: str, work: Callable[[], Awaitable[object]]) -> None:
-        """Start work in the background, unless the last work of this name is still running."""
+        """Run ``work`` in a background task, unless the previous task with this name is still running."""
         if name in self._background and not self._background[name].done():
             return
 
@@ -360,7 +363,7 @@ class Lrm:
 
 
 async def _numeric(host: str) -> str:
-    """Return the address of a host name, or an empty text if it is unknown."""
+    """Resolve a host name to an IP address. Returns an empty string if that fails."""
     try:
         found = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_DGRAM)
     except OSError:

@@ -36,11 +36,11 @@ class NodeGuests:
         self._manager = services.get(GuestManager)
 
     def running(self) -> frozenset[int]:
-        """Return the guests whose QEMU runs here. A guest that is still arriving does not count."""
+        """Return the ids of the guests whose QEMU runs on this node, except for incoming migrations."""
         return frozenset(each.vmid for each in self._manager.all_running() if not each.record.incoming)
 
     def busy(self, vmid: int) -> bool:
-        """Return whether an operation is at work on a guest now. A lock that was left behind is none."""
+        """Return whether an operation is running on the guest. A stale lock does not count."""
         backups = self._services.find(Holds)
         return self._manager.held(vmid) or (backups is not None and backups.held(vmid))
 
@@ -49,9 +49,9 @@ class NodeGuests:
         self._manager.on_change(callback)
 
     async def start(self, vmid: int, log: TaskLog) -> None:
-        """Start a guest. First complete or undo what its former node has left unfinished.
+        """Start a guest, after completing or undoing any operation that its former node left unfinished.
 
-        A guest that continues from a replica gets the replica's disks first.
+        A guest that failed over to a replica is first switched to the replica's disks.
         """
         await self._services.get(Failovers).settle(vmid, log)
         if self._manager.registry.lock(vmid) not in ("", SUSPENDED):
@@ -111,7 +111,7 @@ class NodeGuests:
             log.warn(str(error))
 
     def _rate_kib_s(self, vmid: int) -> int:
-        """Return the speed limit of a migration: that of the storages that are copied, or the cluster's."""
+        """Return a migration's bandwidth limit in KiB/s, from the copied storages or datacenter.cfg."""
         config, storages = self._manager.registry.config(vmid), self._services.get(Storages).config()
         copied = copied_storages(config, storages)
         limits = [storages.get(name).options.get("bwlimit", "") for name in copied] or [""]

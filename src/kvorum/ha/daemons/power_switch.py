@@ -13,14 +13,14 @@ from kvorum.ha.power import Power
 from kvorum.store import Expect, Store
 
 AGAIN_S = 5.0
-"""Seconds after a failure at which all devices of a node are tried again."""
+"""Seconds to wait before the fence devices of a node are tried again after a failure."""
 
 
 class PowerSwitch:
-    """The fence agents that this node's manager runs."""
+    """Runs fence agents in background tasks for this node's manager."""
 
     def __init__(self, store: Store, say: Callable[[Event], None], on_end: Callable[[], None]) -> None:
-        """``on_end`` is called whenever a fence agent has ended."""
+        """Create the switch. ``say`` logs an event, and ``on_end`` is called after each power-off attempt."""
         self._store, self._say, self._on_end = store, say, on_end
         self._power = Power()
         self._tasks: dict[str, asyncio.Task[None]] = {}
@@ -31,9 +31,9 @@ class PowerSwitch:
         return self._power.off
 
     def look(self, shown: Mapping[str, Record], lost: Collection[str]) -> None:
-        """Start the actions that are due.
+        """Switch lost nodes off, and switch them on again once their guests have been taken over.
 
-        ``shown`` has the fencing records, and ``lost`` the nodes whose guests are waiting.
+        ``shown`` maps nodes to their fencing records. ``lost`` contains the nodes that are being fenced.
         """
         for node in [node for node in self._tasks if node not in shown]:
             self._tasks.pop(node).cancel()  # the node was heard again
@@ -44,7 +44,7 @@ class PowerSwitch:
             self._begin(node, self._switch_off(node, version))
 
     def rest(self) -> None:
-        """Stop all agents, because this node no longer decides."""
+        """Cancel all running fence agents. Called when this node is not the deciding manager."""
         for task in self._tasks.values():
             task.cancel()
         self._tasks.clear()
@@ -68,9 +68,10 @@ class PowerSwitch:
             self._on_end()
 
     async def _proven(self, node: str, version: int) -> bool:
-        """Return whether the fencing record is final and still there. Raises ``KvorumError``.
+        """Confirm with an empty transaction that the node's fencing record exists with this version.
 
-        The store may answer late, after another membership change, so the record is checked again.
+        Returns whether the record is confirmed. The store may answer late, after another membership change,
+        so the record is checked again after the answer. Raises ``KvorumError``.
         """
         path = records.path(node)
         expected = Expect.as_read(path, self._store.read(path))

@@ -1,6 +1,7 @@
 """Reads and writes fencing records in the store: ``ha/fence/NODE``, each a JSON object.
 
-A takeover's transaction expects the record's version, and heartbeats report the version that a node obeys.
+A record's version matters in two places. A takeover's transaction fails if the version has changed, and each
+node reports in its heartbeats which version it has applied.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ class Content(msgspec.Struct, frozen=True):
     """The content of a record."""
 
     boot: int
-    """The node's latest boot that was known when the node was lost."""
+    """The node's latest known boot number at the time when it was lost."""
 
 
 def path(node: str) -> str:
@@ -37,12 +38,12 @@ def versions(store: Store) -> dict[str, int]:
 
 
 def records(store: Store) -> dict[str, Record]:
-    """Return the records in the form that decisions use, by node."""
+    """Return the version and boot number of each fencing record, by node."""
     return {node: Record(file.version, _boot(file)) for node, file in files(store).items()}
 
 
 def encode(boot: int) -> bytes:
-    """Return the content of a record."""
+    """Return the JSON content of a fencing record with this boot number."""
     return msgspec.json.encode(Content(boot))
 
 

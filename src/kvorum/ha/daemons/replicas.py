@@ -23,7 +23,7 @@ from kvorum.store import Delete, File, Operation, Rename, Store, Write
 
 STORAGES = "storage.cfg"
 Coverage = frozenset[tuple[str, str, str, tuple[str, ...]]]
-"""The disks that each node has of each guest: node, job, guest, and the copied volumes."""
+"""The replicas in the cluster, each as a tuple of node, replication job, guest and copied volumes."""
 
 
 class _Read(NamedTuple):
@@ -34,7 +34,7 @@ class _Read(NamedTuple):
 
 
 class ReplicaFacts:
-    """The replicas of all nodes. Each guest's configuration is parsed once."""
+    """Reads which replicas the nodes have published. Parsed guest configurations are cached."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -45,7 +45,11 @@ class ReplicaFacts:
         self._needs: MemoEach[int, _Read, Needs | None] = MemoEach(_needs)
 
     def copies(self, vmid: int, file: File) -> dict[str, float] | None:
-        """Return ``Resource.copies`` for a guest whose configuration is in ``file``."""
+        """Map each node with a complete replica of a guest to the time of its newest restore point.
+
+        ``file`` is the guest's configuration. Returns ``None`` if every node can access the disks. The result
+        is the value for ``Resource.copies``.
+        """
         needs = self.needs(vmid, file)
         if needs is None:
             return None
@@ -65,7 +69,7 @@ class ReplicaFacts:
         return self._needs.of(vmid, _Read(file, shared))
 
     def coverage(self) -> Coverage:
-        """Return which disks each node has of each guest. New restore points don't change this."""
+        """Return which replicas exist on which nodes. A newer restore point does not change the result."""
         return frozenset(
             (node, copy.job, copy.guest, tuple(copy.disks.values()))
             for copies in self._read().values()
@@ -76,10 +80,10 @@ class ReplicaFacts:
     def takeover(
         self, file: File, what: Takeover, last_sign: float
     ) -> tuple[list[Operation], Failover | None]:
-        """Return the operations that give a guest with local disks to another node.
+        """Return the store operations that move a guest with local disks, and the failover record.
 
-        The returned failover record is ``None`` if no replica is used. ``last_sign`` is the time of the lost
-        node's last heartbeat, in Unix seconds.
+        The record is ``None`` if the guest returns to its own disks instead of using a replica. ``last_sign``
+        is the time of the lost node's last heartbeat, in Unix seconds.
         """
         vmid = vmid_of(what.sid)
         record, needs = failover.read(self._store, vmid), self.needs(vmid, file)
@@ -87,7 +91,7 @@ class ReplicaFacts:
         if record is not None and not record.settled:
             if what.target == record.source:
                 return _to_own_disks(file, what, record), None
-            # The guest never ran on the node that is lost now. Its disks are still on the first one.
+            # The guest never ran on the node that is lost now. Its disks are still on ``record.source``.
             what, lock = replace(what, source=record.source), record.lock
             last_sign = record.at + record.lost_s
         copy = self._complete(vmid, needs).get(what.target) if needs is not None else None
@@ -144,7 +148,10 @@ def _from_replica(
 
 
 def _to_own_disks(file: File, what: Takeover, record: Failover) -> list[Operation]:
-    """Return the operations that give a guest back to the node with its disks, before a replica is used."""
+    """Return the operations that undo an unfinished failover.
+
+    The guest goes back to the node that has its original disks.
+    """
     target = config_path(what.target, record.vmid)
     changes, delete = ({"lock": record.lock}, frozenset[str]()) if record.lock else ({}, frozenset({"lock"}))
     text = Document.parse(file.text).edit(changes, delete).render()

@@ -4,8 +4,9 @@
     watchdog.feed()                 # again and again, at least every ``watchdog.timeout`` seconds
     watchdog.close()                # disarms it
 
-A device is used through the kernel's interface (linux/watchdog.h). A path that is a Unix socket leads to a
-process that simulates the device, as in the lab. It receives lines such as ``feed 5``, and ``close``.
+A watchdog device is controlled through the kernel's interface (linux/watchdog.h). If the path is a Unix
+socket instead, as in the lab, a process behind the socket simulates the device. That process receives lines
+such as ``feed 5`` and ``close``.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ class Watchdog(ABC):
     timeout: float
     """Seconds from the last feeding to the reset, as the driver reports them."""
     kind: str = ""
-    """The device's name for the status."""
+    """The name of the device or its driver, for the log."""
 
     @abstractmethod
     def feed(self) -> None:
@@ -42,7 +43,7 @@ class Watchdog(ABC):
 
     @abstractmethod
     def shorten(self, seconds: int) -> None:
-        """Set the timeout to ``seconds``. ``timeout`` then has the value that the driver actually set.
+        """Set the timeout to ``seconds``, and store the value that the driver chose in ``self.timeout``.
 
         Raises ``OSError``.
         """

@@ -16,7 +16,7 @@ class WireBeat(msgspec.Struct, frozen=True, array_like=True):
     life: tuple[int, int]
     number: int
     echoes: Mapping[str, tuple[int, int, int]]
-    """Each node's boot, start and number."""
+    """The echo for each node: its boot number, start number and heartbeat number."""
     reports: Mapping[str, tuple[float, float, int, float]]
     ballot: int = 0
     idle: bool = False
@@ -26,7 +26,7 @@ class WireBeat(msgspec.Struct, frozen=True, array_like=True):
 
 
 def packed(beat: Beat) -> WireBeat:
-    """Return a heartbeat in plain types."""
+    """Convert a ``Beat`` to a ``WireBeat``, which can be serialized."""
     return WireBeat(
         beat.node,
         (beat.life.boot, beat.life.start),
@@ -44,7 +44,7 @@ def packed(beat: Beat) -> WireBeat:
 
 
 def unpacked(beat: WireBeat) -> Beat:
-    """Return the heartbeat from plain types."""
+    """Convert a ``WireBeat`` back to a ``Beat``."""
     return Beat(
         beat.node,
         Incarnation(*beat.life),

@@ -67,9 +67,10 @@ def warnings(store: Store, files: Draft, sid: str, home: str) -> list[str]:
 def volumes(
     config: GuestConfig, storages: StorageConfig, home: str, replicated: frozenset[str] = frozenset()
 ) -> list[Volume]:
-    """Return the volumes that a guest can't start without. The cloud-init drive is made at each start.
+    """Return the volumes that a guest needs to start.
 
-    ``replicated`` has the nodes that get replicas of the guest.
+    The cloud-init drive is left out, because it is generated at each start. ``replicated`` contains the
+    target nodes of the guest's replication jobs.
     """
     entries = {entry.id: entry for entry in storages.entries}
     found = {}
@@ -103,7 +104,11 @@ def _votes(store: Store) -> list[str]:
 
 
 def late_vote(configuration: Configuration, timing: Timing) -> list[str]:
-    """Return a warning if a node that needs the quorum device's vote is reset before that vote counts."""
+    """Return a warning if the quorum device's vote would come too late after a node fails.
+
+    A surviving node that needs this vote would then be reset by its watchdog. The list is empty if there is
+    no such risk.
+    """
     ballot = ballot_of(configuration)
     survives = all(Ballots([ballot]).majority(ballot.votes.keys() - {lost}) for lost in ballot.votes)
     if configuration.device is None or survives:

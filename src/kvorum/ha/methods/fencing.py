@@ -54,13 +54,13 @@ class LostNode(Parameters):
 
 
 class Tested(TypedDict):
-    """The answer of a device."""
+    """The result of asking one fence device for a node's power state."""
 
     device: str
     agent: str
     level: int
     power: NotRequired[str]
-    """``on`` or ``off``."""
+    """The node's power state, ``on`` or ``off``. Missing if the test failed."""
     error: NotRequired[str]
 
 
@@ -127,7 +127,7 @@ async def remove_device(ctx: Context, p: DevicePath) -> None:
     commands=(Command("ha-manager fence-test", "node", output="table"),),
 )  # fmt: skip
 async def test_node(ctx: Context, p: TestedNode) -> list[Tested]:
-    """Ask the devices of a node whether it is on. Nothing is switched."""
+    """Test a node's fence devices by asking them for its power state. The node is not switched on or off."""
     store = ctx.store
     found = [device for level in devices_of(store, p.node) for device in level]
     wrong = [str(problem) for problem in fence_devices(read_file(store, FENCING)).problems]
@@ -154,7 +154,7 @@ async def test_node(ctx: Context, p: TestedNode) -> list[Tested]:
 async def confirm_off(ctx: Context, p: LostNode) -> None:
     """Confirm that a lost node is off, so that HA starts all its guests elsewhere.
 
-    If the node is running, its guests run twice and damage their disks.
+    If the node is in fact still running, its guests will run twice and corrupt their disks.
     """
     need_daemons(ctx.store)
     check_node(p.node, ctx.store.membership.nodes)
@@ -162,5 +162,5 @@ async def confirm_off(ctx: Context, p: LostNode) -> None:
         raise KvorumError(f"Node '{p.node}' is online. Only a lost node can be confirmed to be off.")
     statuses = read_status(ctx.store).resources.values()
     if not any(each.node == p.node and each.state is State.FENCE for each in statuses):
-        need_armed(ctx.store, f"confirm that node '{p.node}' is off")  # only a fencing that has begun goes on
+        need_armed(ctx.store, f"confirm that node '{p.node}' is off")  # a disarmed HA starts no new fencing
     await give(ctx.store, OffOrder(p.node), who=ctx.identity.name)

@@ -39,7 +39,7 @@ def _one_line(text: str) -> str:
 
 
 def _nodes(text: str) -> str:
-    """Return a list of nodes with priorities in the files' format, such as ``n1:2,n2``."""
+    """Validate a list of nodes with priorities, and return it in the HA files' format: ``n1:2,n2``."""
     for word in split_list(text):
         name, colon, priority = word.partition(":")
         ids.node_name(name)
@@ -83,7 +83,11 @@ def settings(p: Parameters, *names: str) -> dict[str, str]:
 
 
 def edits(p: Update, *names: str) -> tuple[dict[str, str], frozenset[str]]:
-    """Return the settings to write and to delete. An empty value deletes. Raises ``ParameterError``."""
+    """Return the settings to write, and the names of the settings to delete.
+
+    A parameter with an empty value deletes its setting. Raises ``ParameterError`` if ``p.delete`` names a
+    setting that is unknown or is also being set.
+    """
     given = _given(p, names)
     if both := sorted(set(p.delete) & given.keys()):
         raise ParameterError({key: f"can't delete '{key}' and set it at the same time" for key in both})
@@ -122,13 +126,13 @@ def _value(key: str, text: str) -> object:
 
 
 def digest(store: Store, path: str) -> str:
-    """Return the digest of a file, or an empty text if there is none."""
+    """Return the digest of a file, or an empty string if the file does not exist."""
     file = store.read(path)
     return file.digest if file is not None else ""
 
 
 def check_nodes(store: Store, settings: Mapping[str, str]) -> None:
-    """Raise ``ParameterError`` if a list of nodes has one that is not in the cluster."""
+    """Raise ``ParameterError`` if the setting ``nodes`` names a node that is not in the cluster."""
     for word in split_list(settings.get("nodes", "")):
         check_node(word.partition(":")[0], store.membership.nodes, "nodes")
 

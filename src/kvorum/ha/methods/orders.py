@@ -113,7 +113,7 @@ async def stop(ctx: Context, p: StopParameters) -> None:
     ),
 )  # fmt: skip
 async def maintenance(ctx: Context, p: Maintenance) -> None:
-    """Request that all resources leave a node, or that they return."""
+    """Enable or disable a node's maintenance mode. Its resources move away, and return afterwards."""
     check_node(p.node, ctx.store.membership.nodes)
     need_daemons(ctx.store)
     if p.enable:
@@ -126,7 +126,7 @@ async def maintenance(ctx: Context, p: Maintenance) -> None:
     commands=(Command("ha-manager crm-command disarm-ha", "resource-mode"),),
 )  # fmt: skip
 async def disarm(ctx: Context, p: DisarmParameters) -> None:
-    """Request that HA stops acting in the whole cluster, so that no node is reset."""
+    """Disarm HA in the whole cluster. HA then neither recovers guests nor resets nodes."""
     need_daemons(ctx.store)
     await give(ctx.store, ArmOrder(Disarm(freeze=p.resource_mode == "freeze")), who=ctx.identity.name)
 
@@ -136,13 +136,13 @@ async def disarm(ctx: Context, p: DisarmParameters) -> None:
     commands=(Command("ha-manager crm-command arm-ha"),),
 )  # fmt: skip
 async def arm(ctx: Context, p: NoParameters) -> None:
-    """Request that HA acts again after it was disarmed."""
+    """Arm HA again after it was disarmed."""
     need_daemons(ctx.store)
     await give(ctx.store, ArmOrder(None), who=ctx.identity.name)
 
 
 async def _move(ctx: Context, p: Target, how: State) -> Moving:
-    """Order a move, unless a rule keeps the resource apart from one on the target.
+    """Order a move, unless the target has a resource that must not share a node with this one.
 
     The answer lists the resources that block the move, or those that move along.
     """

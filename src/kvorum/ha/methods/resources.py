@@ -49,7 +49,7 @@ class Resources(Parameters):
 
 
 class Added(TypedDict):
-    """What an administrator should know about a resource that was added."""
+    """The warnings about a resource that was just added to HA."""
 
     warnings: list[str]
 

@@ -37,7 +37,7 @@ TROUBLE, GROUP = "kvorum-trouble", "kvorum-group"
 _PATH = "/cluster/ha/rules/{rule}"
 _OF_TYPE = {"node-affinity": ("nodes", "strict"), "resource-affinity": ("affinity",)}
 _NEEDED = {"node-affinity": {"nodes": "n1:2,n2"}, "resource-affinity": {"affinity": "positive"}}
-"""The settings that a new rule needs, with examples."""
+"""The required settings of each rule type, with example values for error messages."""
 _SETTINGS = ("resources", "nodes", "strict", "affinity", "disable", "comment")
 _RESOURCES = "The HA resources, such as vm:100,vm:101."
 _NODES = (
@@ -88,7 +88,7 @@ class Change(Update, RulePath):
 @method("GET", "/cluster/ha/rules", permission=AUDIT,
         commands=(Command("ha-manager rules config"), Command("ha-manager rules list")))  # fmt: skip
 async def rules(ctx: Context, p: Rules) -> list[Row]:
-    """Get HA rules. A rule that HA can't follow has the reason in 'kvorum-trouble'.
+    """Get HA rules. If HA ignores a rule because of a conflict, 'kvorum-trouble' gives the reason.
 
     An HA group with resources is listed as the equivalent node rule, with the group's name in 'kvorum-group'.
     """
@@ -165,7 +165,7 @@ async def delete(ctx: Context, p: RulePath) -> None:
 
 
 def _of_groups(files: Draft) -> dict[str, Section]:
-    """Return the groups that have resources, as the node rules that they stand for, by name."""
+    """Return the equivalent node rule of each group that has resources, by rule name."""
     groups = {group_rule(section.id): section for section in files.groups.file.sections}
     found = {}
     for rule in files.of_groups():
@@ -177,14 +177,17 @@ def _of_groups(files: Draft) -> dict[str, Section]:
 
 
 def _refuse_group(files: Draft, rule: str, instead: str) -> None:
-    """Raise ``Conflict`` for a rule that stands for a group. ``instead`` says what to do."""
+    """Raise ``Conflict`` if ``rule`` is the name under which an HA group is listed as a rule.
+
+    ``instead`` is the advice for the error message. A ``{}`` in it is replaced by the group's name.
+    """
     if section := _of_groups(files).get(rule):
         group = section.options[GROUP]
         raise Conflict(f"HA rule '{rule}' is the HA group '{group}'. {instead.format(group)}.")
 
 
 def _check(ctx: Context, type: str, given: Mapping[str, str]) -> None:
-    """Raise ``ParameterError`` for settings of the other type, and for unknown nodes and guests."""
+    """Raise ``ParameterError`` for settings of another rule type, and for unknown nodes or guests."""
     for other, names in _OF_TYPE.items():
         if other != type and (foreign := sorted(given.keys() & set(names))):
             raise ParameterError(dict.fromkeys(foreign, f"it belongs to rules of type '{other}'"))

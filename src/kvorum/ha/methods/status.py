@@ -72,7 +72,7 @@ class GuestFate(TypedDict):
     target: NotRequired[str]
     """The node where the guest starts. Missing if the guest stays off."""
     cause: NotRequired[str]
-    """Why the guest stays off, or what its target lacks."""
+    """A code for why the guest stays off or does not fit on its target, such as ``memory``."""
     reason: NotRequired[str]
     """The cause as a sentence."""
 
@@ -84,9 +84,9 @@ class NodeOutlook(TypedDict):
     quorate: bool
     """Whether the other nodes have a majority of the votes."""
     guests: list[GuestFate]
-    """The guests that run on the node, and those that HA has to keep running there."""
+    """The guests that are running on the node, and those that HA is to start there."""
     shutdown: OnShutdown
-    """What happens to its HA guests after an orderly shutdown."""
+    """What happens to the node's HA guests after an orderly shutdown."""
     reboot: OnShutdown
 
 
@@ -168,7 +168,7 @@ def _record(store: Store) -> dict[str, Any]:
 
 
 def _scheduler(store: Store) -> str:
-    """Return the criterion by which nodes are compared."""
+    """Return the scheduler's mode in datacenter.cfg (``crs: ha=…``). The default is ``basic``."""
     try:
         return property_string.parse(cluster_option(store, "crs")).get("ha", "basic")
     except ValueError:

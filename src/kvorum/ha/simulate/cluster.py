@@ -26,7 +26,7 @@ REST_SECONDS = 500
 """Seconds for which the cluster is observed after the last command."""
 END_SECONDS = 10_000
 SILENCE, RESET, FENCED = 3, 10, 12
-"""Seconds without contact until a node counts as lost, resets itself, and has certainly been reset."""
+"""The seconds without contact after which a node counts as lost, resets itself, and counts as fenced."""
 
 _MEBIBYTE = 1 << 20
 Event = dict[str, Any]
@@ -134,7 +134,7 @@ class Cluster:
     # The daemons
 
     def _manager(self) -> str:
-        """Return the member whose CRM decides, which is the first one with a CRM."""
+        """Return the name of the deciding node: the first member that runs a CRM (empty if there is none)."""
         return next((name for name in self._members() if self._machines[name].crm), "")
 
     def _manage(self, machine: Machine) -> None:
@@ -182,7 +182,7 @@ class Cluster:
             self._leave(machine, agent.leaving)
 
     def _gives_up(self, machine: Machine, jobs: list[Job]) -> bool:
-        """Return whether a node goes off although some of its guests can't be stopped."""
+        """Return whether a node that is shutting down stops waiting for guests that failed to stop."""
         failed = any(job.action is Action.STOP and not job.uid and job.sid in machine.running for job in jobs)
         return failed and machine.agent is not None and lrm.may_end(machine.agent, self._status, ())
 

@@ -50,8 +50,8 @@ def read_command(
 ) -> dict[str, Any]:
     """Return a command with its arguments checked and converted. Raises ``WrongScenario``.
 
-    ``services`` has the resources that exist at this point of the scenario, and is updated. ``notes`` gets a
-    sentence for each argument that is ignored.
+    ``services`` contains the ids of the resources that exist at this point of the scenario. It is updated if
+    the command adds or deletes a resource. A sentence is appended to ``notes`` for each ignored argument.
     """
     told = Fields(where, data)
     op = told.text("op", choices=WORDS)

@@ -31,9 +31,9 @@ class Disks:
         self.volumes = {sid: f"{sid}-0" for sid, _ in homes}
         """The volume in each guest's configuration."""
         self.places = {f"{sid}-0": home.node for sid, home in homes}
-        """The node that has the data of a volume."""
+        """Maps each volume to the node that stores it."""
         self.waiting: dict[str, str] = {}
-        """The guests that wait for the disks of a replica, each with its lost node."""
+        """The guests that have failed over but don't use their replica yet, each with its lost node."""
         self._copies: dict[tuple[str, str], Copy] = {}
         names = list(world.hosts)
         self._targets = {
@@ -42,7 +42,7 @@ class Disks:
         }
 
     def replicate(self) -> None:
-        """Run the jobs of all running guests. Some runs fail."""
+        """Replicate the disks of all running guests, and schedule the next run. Copies fail at random."""
         self._world.at(RUN_SECONDS, self.replicate)
         for host in self._world.hosts.values():
             for sid in sorted(host.running):
@@ -55,7 +55,7 @@ class Disks:
                         )
 
     def copies(self, sid: str) -> dict[str, float]:
-        """Return the replicas of the guest that working nodes report."""
+        """Map each working node that has a usable replica of the guest to the time of that replica."""
         needs, found = Needs(sid, {"scsi0": self.volumes[sid]}), {}
         for name, host in self._world.hosts.items():
             copy = self._copies.get((name, sid))
@@ -68,7 +68,7 @@ class Disks:
         return found
 
     def coverage(self) -> frozenset[tuple[str, str]]:
-        """Return which guests have a complete replica on which node."""
+        """Return a (resource id, node) pair for each complete replica."""
         return frozenset((sid, node) for sid in self.volumes for node in self.copies(sid))
 
     def possible(self, sid: str, members: Collection[str]) -> bool:
@@ -91,7 +91,7 @@ class Disks:
                 self._world.fail(f"{each.sid} goes on from {each.point} on {each.target}, not from {newest}")
 
     def committed(self, change: Transaction) -> None:
-        """Apply a change in the store that gives guests to other nodes."""
+        """Update the disks' state after the store has committed a takeover or a migration."""
         for sid, target in change.move.items():
             volume = self.volumes[sid]
             if change.status is None:  # a migration moves the disks too
@@ -123,6 +123,6 @@ class Disks:
         return copy is not None and copy.disks == {"scsi0": self.volumes[sid]}
 
     def _turn_round(self, sid: str, source: str, target: str) -> None:
-        """Reverse a job whose target gets the guest, so that it copies back to the former node."""
+        """Reverse a replication job if the guest moves to the job's target, so that it copies back."""
         if target in self._targets[sid]:
             self._targets[sid] = (self._targets[sid] - {target}) | {source}

@@ -1,4 +1,4 @@
-"""Defines the failures of a random walk. Each begins at some moment, and most of them end later."""
+"""Defines the failures that a random simulation injects. Most of them end after a random time."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ from kvorum.ha.simulate.walk import Shape, World
 from kvorum.ha.timing import Timing
 
 PAUSES = (1.0, 4.0, 12.0, 45.0)
-"""The possible pauses between two failures, in seconds. Only the longest lets ``World.check`` apply."""
+"""The possible pauses between two failures, in seconds.
+
+Only the longest pause gives the cluster enough time to settle for ``World.check``.
+"""
 
 
 def walk(seed: int, seconds: float, shape: Shape, timing: Timing | None = None) -> World:
@@ -85,7 +88,7 @@ def pause_daemons(world: World, host: Host) -> None:
 
 
 def _about_to_feed(world: World, host: Host) -> bool:
-    """Choose whether the LRM is between its check of the lease and the feeding of the watchdog."""
+    """Decide at random whether the LRM is paused between checking its lease and feeding the watchdog."""
     holds = host.liveness is not None and host.liveness.lease.holds(host.clock())
     return host.armed and holds and world.chance.random() < 0.5
 
@@ -113,12 +116,12 @@ def partition(world: World, host: Host) -> None:
 
 
 def corosync_partition(world: World, host: Host) -> None:
-    """Corosync's network splits, while the heartbeats still have their own path."""
+    """Corosync's network is partitioned, while direct heartbeats still reach all nodes."""
     _split(world, corosync=True, direct=False)
 
 
 def heartbeat_partition(world: World, host: Host) -> None:
-    """The heartbeats' own path splits, while Corosync's network works."""
+    """The network for direct heartbeats is partitioned, while Corosync still works."""
     _split(world, corosync=False, direct=True)
 
 
@@ -212,7 +215,7 @@ def maintenance(world: World, host: Host) -> None:
 
 
 def changed_times(world: World, host: Host) -> None:
-    """A node starts or stops using short times."""
+    """A node switches between the short and the default timeouts."""
     host.fast = not (host.fast or world.shape.device)
 
 

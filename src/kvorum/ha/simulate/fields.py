@@ -1,4 +1,4 @@
-"""Reads fields of a JSON object. Every wrong value gives a sentence that names it."""
+"""Reads the fields of a scenario's JSON objects. An invalid value raises an error that names the field."""
 
 from __future__ import annotations
 
@@ -11,14 +11,17 @@ SCENARIO = "The scenario"
 
 
 class WrongScenario(ValueError):
-    """A part of a scenario can't be used. ``str()`` is a whole sentence."""
+    """A part of a scenario is invalid. The message is a complete sentence for the user."""
 
 
 class Fields:
     """The fields of one part of a scenario. A field that is ``null`` counts as missing."""
 
     def __init__(self, where: str, value: object) -> None:
-        """``where`` names the part in errors. Raises ``WrongScenario`` if ``value`` is not an object."""
+        """Wrap the JSON object ``value``. Raises ``WrongScenario`` if it is not an object.
+
+        ``where`` names this part of the scenario in error messages.
+        """
         if not isinstance(value, Mapping):
             raise WrongScenario(f"{where} is {_shown(value)}. Write an object with names and values.")
         self.where = where
@@ -69,7 +72,7 @@ class Fields:
         return Fields(where, self.values.get(name, {}))
 
     def list(self, name: str) -> list[Any]:
-        """Return a list, which is empty if it is missing."""
+        """Return a list field, or an empty list if the field is missing."""
         found = self.values.get(name, [])
         if not isinstance(found, list):
             raise WrongScenario(f"{self.where}: '{name}' is {_shown(found)}. Write a list.")

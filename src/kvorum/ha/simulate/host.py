@@ -26,7 +26,10 @@ if TYPE_CHECKING:
 
 
 START_SECONDS = (0.0, 0.0, 15.0)
-"""Limits for the delay of the HA daemons after Corosync and the store have started. Each boot picks one."""
+"""The maximum seconds by which the HA daemons start later than Corosync and the store.
+
+Each boot picks one of these limits at random.
+"""
 
 
 @dataclass(slots=True, eq=False)
@@ -36,34 +39,34 @@ class Host:
     name: str
     world: World
     rate: float = 1.0
-    """The speed of its clock."""
+    """The speed of the node's clock, relative to the simulation's time."""
     power: bool = True
     frozen: bool = False
     booted: float = 0.0
     life: Incarnation = field(default_factory=lambda: Incarnation(1, 1))
     liveness: Liveness | None = None
-    """The HA daemons, or ``None`` while they are stopped."""
+    """The heartbeat and lease state of the HA daemons, or ``None`` while they are stopped or paused."""
     agent: Agent | None = None
     power_of_others: Power = field(default_factory=Power)
-    """The state of its CRM's fence agents."""
+    """Tracks which other nodes this node's CRM switches off with fence agents."""
     running: set[str] = field(default_factory=set)
     ballots: tuple[Ballot, ...] = ()
-    """The ballots on its disk."""
+    """The ballots that the node has saved to disk."""
     inbox: list[Beat] = field(default_factory=list)
-    """The heartbeats that arrived while it was frozen."""
+    """The heartbeats that arrived while the node was frozen."""
     armed: bool = False
     fast: bool = False
-    """Whether it uses short times."""
+    """Whether the node uses the short timeouts (``timing.FAST``)."""
     timeout: float = 0.0
     """The timeout of the armed watchdog, in seconds."""
     resets_at: float = 0.0
     """When the armed watchdog resets the node, in the world's time."""
     reports: tuple[Mode, Mapping[str, Result]] = (Mode.ACTIVE, {})
-    """The last report of its LRM to the other nodes."""
+    """The mode and the order results that the node's LRM last reported."""
     _lease: tuple[float, float] = (0.0, 0.0)
     """The end of the lease and its watchdog's timeout, as kept in /run."""
     _final: object = None
-    """The latest manager's record that the store has confirmed to this node."""
+    """The latest version of the manager's record that the store has confirmed to this node."""
     _status: object = None
     _shown: object = None
     _seen: object = None
@@ -78,7 +81,7 @@ class Host:
         return (self.world.now - self.booted) * self.rate + 1000.0
 
     def files(self) -> Shown:
-        """Return the state of HA in its store."""
+        """Return HA's state as this node's store shows it."""
         return self.world.store.shown[self.name]
 
     def sees_cluster(self) -> bool:
@@ -88,7 +91,7 @@ class Host:
 
     @property
     def has_short_times(self) -> bool:
-        """Whether its lease or its watchdog is short."""
+        """Whether the node uses a short lease or a short watchdog timeout."""
         return self.fast or self.timeout <= FAST.watchdog
 
     def present(self) -> set[str]:
@@ -218,7 +221,7 @@ class Host:
             self.feed()
 
     def _confirm(self, status: ManagerStatus) -> None:
-        """Find out whether a manager's record that the store shows is final."""
+        """Ask the store to confirm the manager's record ``status``, and remember the record if it does."""
         if self._confirming:
             return
         self._confirming, life = True, self.life
@@ -286,7 +289,7 @@ class Host:
         self._send(Transaction(home_versions={sid: version}), written)
 
     def _migrate(self, job: Job) -> None:
-        """Move a guest. It is paused from the moment when its configuration is sent to the target."""
+        """Migrate a guest. The guest is paused while the store moves its configuration to the target."""
         runs = job.sid in self.running
         if job.sid in self.world.moving or (runs and not self.world.ready(job.target)):
             return
@@ -312,7 +315,7 @@ class Host:
     # The CRM
 
     def _manage(self, liveness: Liveness) -> None:
-        """Decide for the cluster, if this is the first node of a quorate view."""
+        """Run a round of decisions, if this node has the first name in a quorate membership."""
         view, files = self.world.store.views[self.name], self.files()
         if view is None or not view.quorate or min(view.members) != self.name or self._deciding:
             return
@@ -363,7 +366,7 @@ class Host:
         )
 
     def _switch_off_lost(self, files: Shown) -> None:
-        """Run the fence agents of lost nodes, and switch nodes on again whose guests were recovered."""
+        """Switch lost nodes off with fence agents, and on again once their guests are recovered."""
         power, world = self.power_of_others, self.world
         lost = {name for name, state in files.status.nodes.items() if state is NodeState.FENCE}
         for name, version in power.due(files.records, lost).items():

@@ -23,13 +23,13 @@ class Machine:
     member_until: float = 0.0
     """The time at which the node last belonged to the majority."""
     left: bool = False
-    """Whether its LRM has ended in an orderly way, with no guest left."""
+    """Whether the node's LRM has exited cleanly, with no guest still running."""
     restarted: bool = False
     """Whether the node was switched on after the manager had begun to fence it."""
     readable: bool = True
     consistent: bool = True
     mode: Mode = Mode.ACTIVE
-    """The last mode that its LRM reported."""
+    """The last mode that the node's LRM reported."""
     results: Mapping[str, Result] = field(default_factory=dict)
 
     def switch_on(self) -> None:

@@ -31,7 +31,7 @@ class Scenario:
     """A cluster and its batches of commands, which are executed one after the other."""
 
     nodes: Mapping[str, Usage]
-    """Each node's size."""
+    """The CPUs and memory of each node, by name."""
     powered: frozenset[str]
     connected: frozenset[str]
     resources: Mapping[str, Resource]
@@ -45,7 +45,7 @@ class Scenario:
     """The configured sizes of guests, including guests that are added later."""
     usages: Mapping[str, Usage] = field(default_factory=dict)
     notes: tuple[str, ...] = ()
-    """What was ignored, as sentences."""
+    """Warnings about the scenario, such as unknown fields that were ignored."""
 
 
 def read(data: object) -> Scenario:

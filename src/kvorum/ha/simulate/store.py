@@ -1,8 +1,9 @@
-"""Models the configuration store: one order of changes, membership views, and what each node sees.
+"""Simulates the configuration store: a total order of changes, membership views, and each node's copy.
 
-A change is committed while its node's view is quorate and complete. If a new view interrupts it, the change
-is committed in the next quorate view of a node that has it, which may be much later. Until then, the nodes
-that have the change may show it. So a node that remains without quorum may show a change that never happened.
+A change is committed at once if the sender's view is quorate and has lost no member. Otherwise, the change is
+pending until a node that received it joins a quorate view, which may be much later. Until then, the nodes
+that received the change may already show it. So a node that remains without quorum may show a change that is
+never committed.
 """
 
 from __future__ import annotations
@@ -15,7 +16,10 @@ from kvorum.ha.crm import EMPTY, Owner, Record, Shown, Transaction
 
 
 def carry_out(change: Transaction, shown: Shown, version: int) -> Shown | None:
-    """Return the content after a change, with the given version, or ``None`` if an expectation fails."""
+    """Apply ``change`` to ``shown``, and return the new state, whose version is ``version``.
+
+    Returns ``None`` if a version that the change expects does not match.
+    """
     if change.status_version not in (None, shown.status_version):
         return None
     if any(shown.homes[sid].version != expected for sid, expected in change.home_versions.items()):
@@ -44,7 +48,7 @@ class View:
     quorate: bool
     since: float
     by_device: bool = False
-    """Whether it is quorate only with the quorum device's vote."""
+    """Whether the view needs the quorum device's vote for its quorum."""
 
 
 Answer = Callable[[bool], None]
@@ -57,9 +61,9 @@ class _Pending:
     change: Transaction
     on_answer: Answer
     holders: frozenset[str]
-    """The nodes that have the change."""
+    """The nodes that have received the change."""
     done: bool | None = None
-    """The result, until its node has received it."""
+    """Whether the change was committed, or ``None`` if undecided. Kept until the sender gets the answer."""
 
 
 class Store:
@@ -68,10 +72,10 @@ class Store:
     def __init__(self, files: Shown, nodes: Iterable[str]) -> None:
         self.files = files
         self.shown = dict.fromkeys(nodes, files)
-        """What each node sees."""
+        """The state that each node's store shows, by node."""
         self.views: dict[str, View | None] = dict.fromkeys(self.shown)
         self.broken = set[str]()
-        """The nodes whose view has lost a member and has not been replaced yet."""
+        """The nodes whose view has lost a member, and that have no new view yet."""
         self.conflicts = self.overtaken = 0
         self.on_commit: Callable[[Transaction], None] = lambda change: None
         self._pending: list[_Pending] = []
@@ -82,7 +86,8 @@ class Store:
     ) -> None:
         """Send a change. ``on_answer`` is called with whether it was committed.
 
-        If the view is broken, the change arrives only at the members in ``reached``, and they show it.
+        If the sender's view is not quorate or has lost a member, the change stays pending. Only the members
+        in ``reached`` receive it, and they show it before it is committed.
         """
         view = self.views[node]
         if view is not None and view.quorate and node not in self.broken:
@@ -96,7 +101,10 @@ class Store:
             self.shown[member] = carry_out(change, before, next(self._versions)) or before
 
     def form(self, view: View, lives: Mapping[str, int]) -> None:
-        """Begin a view. ``lives`` has the current boot number of each member."""
+        """Install a new view on its members. If it is quorate, commit their pending changes.
+
+        ``lives`` maps each member to its current boot number.
+        """
         for node in view.members:
             self.views[node] = view
             self.broken.discard(node)

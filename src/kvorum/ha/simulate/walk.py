@@ -42,7 +42,7 @@ RESET_SECONDS = 12.0
 
 
 class Violation(AssertionError):
-    """HA broke a guarantee. ``events`` has what led to it."""
+    """HA broke a guarantee. The attribute ``events`` lists the events that led up to the violation."""
 
     def __init__(self, world: World, what: str) -> None:
         super().__init__(f"{world.now:.1f} s: {what}")
@@ -60,7 +60,7 @@ class Shape:
     agents: bool = False
     """Whether the nodes have fence agents, which may fail."""
     fast: bool = False
-    """Whether all nodes use short times. Has no effect with a quorum device."""
+    """Whether all nodes use the short timeouts. Has no effect with a quorum device."""
     replicas: bool = False
     """Whether the guests have local disks, which replication jobs copy to other nodes."""
 
@@ -77,20 +77,23 @@ class World:
         self.constraints = Constraints()
         self.orders: list[Order] = []
         self.moving: dict[str, str] = {}
-        """The guests that are paused for a migration, with the source."""
+        """The guests that are paused for a migration, each with its source node."""
         homes = {sid: Owner(names[n % len(names)], 1) for n, sid in enumerate(self.resources)}
         self.store = Store(Shown(homes=homes), names)
         self.hosts = {name: Host(name, self, rate=1 + chance.uniform(-0.002, 0.002)) for name in names}
         for host in self.hosts.values():
             host.fast = shape.fast and not shape.device
         self.side = dict.fromkeys(names, 0)
-        """Nodes with the same number reach each other through Corosync. A negative one isolates a node."""
+        """Each node's partition number in Corosync's network.
+
+        Nodes with the same number reach each other. A negative number isolates a node.
+        """
         self.direct = dict.fromkeys(names, 0)
-        """Nodes with the same number reach each other with direct heartbeats."""
+        """Each node's partition number for direct heartbeats. Nodes with the same number reach each other."""
         self.counts = Counter[str]()
         self.events: list[dict[str, object]] = []
         self.outages: list[float] = []
-        """Seconds for which guests were off after their node lost power, if nothing else failed."""
+        """The downtimes of guests after a power loss, in seconds. Those with a further fault are left out."""
         self.changed = 0.0
         """The time of the last failure or repair."""
         self.disks = Disks(self, list(homes.items())) if shape.replicas else None
@@ -154,7 +157,7 @@ class World:
     # Messages
 
     def reaches(self, source: Host, target: Host) -> bool:
-        """Return whether a heartbeat arrives on either path."""
+        """Return whether ``source``'s heartbeats reach ``target``, directly or through the store."""
         if self.direct[source.name] == self.direct[target.name]:
             return True
         side, view = self.side[source.name], self.store.views[source.name]
@@ -182,7 +185,7 @@ class World:
             target.liveness.hear(beat, target.clock())
 
     def send(self, host: Host, change: Transaction, on_answer: Answer) -> None:
-        """Send a change to the store, and return its answer to the node.
+        """Send a node's change to the store. ``on_answer`` is called with whether it was committed.
 
         If Corosync is forming a new membership, the change may be lost, or arrive on the node's side only, or
         everywhere.
@@ -256,7 +259,7 @@ class World:
             self._device_side, self._device_since = winner, self.now + FORMING_SECONDS[1]
 
     def _keeps_view(self, name: str, members: frozenset[str]) -> bool:
-        """Return whether a node has a view of the same members, which is quorate with the device's vote."""
+        """Return whether a node still has an intact view of ``members`` that relies on the device's vote."""
         view = self.store.views[name]
         return (
             view is not None and view.by_device and view.members == members and name not in self.store.broken
@@ -265,7 +268,7 @@ class World:
     # Guests
 
     def located(self, homes: Mapping[str, Owner]) -> dict[str, Resource]:
-        """Return the resources with the nodes that have their configurations."""
+        """Return the resources by id, each with ``node`` set to the node that has its configuration."""
         if homes is not self._homes:
             self._homes = homes
             self._located = {sid: replace(each, node=homes[sid].node) for sid, each in self.resources.items()}
@@ -274,7 +277,7 @@ class World:
         return self._located
 
     def start(self, host: Host, sid: str) -> None:
-        """Start a guest, which must not run on any other node."""
+        """Start a guest on ``host``. Raises ``Violation`` if the guest is already running or migrating."""
         for other in self.hosts.values():
             self.watch(other)
             if sid in other.running:
@@ -389,7 +392,7 @@ class World:
     # Guarantees
 
     def check(self) -> None:
-        """Check that every guest that can run is running, if nothing has failed for long enough.
+        """Raise ``Violation`` if a guest that could run is still off ``BOUND_SECONDS`` after the last fault.
 
         A guest may stay on a node in maintenance only if it can't move.
         """
@@ -425,7 +428,7 @@ class World:
                 raise Violation(self, f"{much}: {status}")
 
     def _keeps(self, node: str, members: frozenset[str]) -> bool:
-        """Return whether a node is not a member but is still heard and runs guests, so that it keeps them."""
+        """Return whether a non-member keeps its guests, because it runs some and its heartbeats arrive."""
         host = self.hosts[node]
         heard = any(self.reaches(host, self.hosts[name]) for name in members)
         return node not in members and heard and bool(host.running) and host.liveness is not None
