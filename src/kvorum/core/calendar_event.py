@@ -3,7 +3,7 @@
 The format is that of systemd.time(7), ``[WEEKDAYS] [[YEARS-]MONTHS-DAYS] [HOURS:MINUTES[:SECONDS]]``. In
 addition, minutes may stand alone (``*/15``), and weekdays or a date alone mean midnight.
 
-Pure: an event uses no clock and no time zone, only the wall time that it is given.
+This module is pure: it reads no clock and knows no time zone. The caller passes in the wall-clock time.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _NUMBERS = re.compile(r"(?P<first>\*|\d+)(?:\.\.(?P<last>\d+))?(?:/(?P<step>\d+)
 
 
 def _form() -> str:
-    """Returns a regular expression for schedules. Ranges that end before they begin match, too."""
+    """Returns a regular expression for schedules. It also matches reversed ranges, such as ``17..8``."""
 
     def numbers(one: str) -> str:
         part = rf"(?:\*|{one}(?:\.\.{one})?)(?:/[0-9]+)?"
@@ -57,7 +57,10 @@ Values = frozenset[int]
 
 @dataclass(frozen=True, slots=True)
 class CalendarEvent:
-    """A schedule. Each field has the allowed values; ``years`` is ``None`` if every year is allowed."""
+    """A parsed schedule. Each field is the set of values that match, such as the hours 8 to 17.
+
+    ``years`` is ``None`` if every year matches.
+    """
 
     weekdays: Values
     """0 is Monday."""
@@ -94,7 +97,7 @@ class CalendarEvent:
         return cls(weekdays or _all(0, 6), years, months, days, hours, minutes, seconds)
 
     def next_after(self, moment: datetime.datetime) -> datetime.datetime | None:
-        """Returns the first time after ``moment`` (wall time), or ``None`` if there is none in 30 years."""
+        """Returns the next scheduled time after ``moment``, or ``None`` if there is none within 30 years."""
         earliest = moment.replace(microsecond=0) + datetime.timedelta(seconds=1)
         for day in self._days(earliest.date()):
             start = earliest.time() if day == earliest.date() else datetime.time()
@@ -174,7 +177,7 @@ def _time(text: str) -> tuple[Values, Values, Values]:
 def _numbers(text: str, low: int, high: int, what: str) -> Values:
     """Parse ``*``, ``N``, ``N..M``, ``*/STEP``, ``N/STEP``, ``N..M/STEP``, and lists of these.
 
-    A step of 0 means the first value alone: ``*/00`` is the full hour.
+    A step of 0 selects only the first value: ``*/00`` in the minutes means minute 0.
     """
     found: set[int] = set()
     for part in text.split(","):

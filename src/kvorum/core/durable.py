@@ -1,7 +1,7 @@
 """Writes small files atomically and durably: a power failure leaves the old content or the new one.
 
-Syncing a file does not make its name durable (fsync(2)); syncing its directory does. Without this, a record
-of an operation could be missing after a power failure, although the operation had begun.
+Syncing a file does not make its name durable (fsync(2)); syncing its directory does. If the directory were
+not synced, a record of an operation could be missing after a power failure, although the operation had begun.
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ import os
 from pathlib import Path
 
 DRAFT = ".new"
-"""The suffix of the temporary file that ``write`` renames into place. One left by a power failure can be
-removed."""
+"""The suffix of the temporary file that ``write`` renames into place. If a power failure leaves such a file
+behind, it is safe to remove."""
 
 
 def write(path: Path, data: bytes, mode: int = 0o600) -> None:

@@ -1,4 +1,4 @@
-"""The errors that all packages share. Each is a sentence with the object, the cause and the next step.
+"""The errors that all packages share. Each message names the object, the cause and the next step.
 
     KvorumError                 500, the request could not be done
     ├── ParameterError          400, with a sentence for each parameter
@@ -11,8 +11,8 @@
     ├── Unreachable             595, another node could not be reached
     └── DeadlineExceeded        596, another node or QEMU did not answer in time
 
-``code`` is the HTTP status of the API's answer. The first line of the sentence (at most 1,000 bytes) becomes
-the reason phrase, and the body contains all of it.
+``code`` is the HTTP status of the API's answer. The first line of the message (at most 1,000 bytes) becomes
+the HTTP reason phrase, and the body contains the whole message.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from collections.abc import Collection, Mapping
 
 
 class KvorumError(Exception):
-    """A request that could not be done. ``str()`` is the sentence for the user."""
+    """A request failed. ``str(error)`` is the message for the user."""
 
     code: int = 500
 
 
 class ParameterError(KvorumError):
-    """One or more parameters are wrong. ``errors`` maps each parameter's name to its sentence."""
+    """One or more parameters are wrong. ``errors`` maps each parameter's name to its error message."""
 
     code = 400
 
@@ -83,7 +83,7 @@ class DeadlineExceeded(KvorumError):
 
 
 def unknown_node(node: str, nodes: Collection[str]) -> str:
-    """Return the sentence for a node that is not one of the cluster's ``nodes``."""
+    """Return the error message for a node name that is not among the cluster's ``nodes``."""
     return f"the cluster has no node '{node}', only {', '.join(nodes)}"
 
 

@@ -1,4 +1,4 @@
-"""The formats and protocols that each node supports, so that nodes of two versions work in one cluster. Pure.
+"""Tracks which formats and protocols each node supports, so that a cluster can mix versions. Pure.
 
 If you add a format or protocol that an older version can't read, add a ``Feature`` to ``FEATURES`` and check
 it before the first use. ``kvorum.store.node_versions`` reads the nodes' features from the store::
@@ -8,10 +8,10 @@ it before the first use. ``kvorum.store.node_versions`` reads the nodes' feature
         raise KvorumError(versions.wanting(HIGH_AVAILABILITY))
         # High availability needs Kvorum 0.2 on all nodes; n3 has 0.1.0.
 
-A node publishes its version and features with its record (``RECORD``). A node of version 0.1.0 publishes no
-features; it supports what 0.1.0 did. For a node that is off, the last published features count, since it may
-come back unchanged. The store keeps them in ``note_path``. A node that has never published anything has no
-features.
+Each node publishes its version and features under the key ``RECORD``. A node of version 0.1.0 publishes no
+features, so it supports nothing in ``FEATURES``. For an offline node, the features that it published last
+count, because it may come back without an upgrade. The store keeps them in the node's version.json
+(``note_path``). A node that has never published anything has no features.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ class Feature:
     """A format or protocol that some released version does not support."""
 
     name: str
-    """The name that nodes publish. Never reuse it for something else."""
+    """The identifier that nodes publish for this feature. Never reuse it for another feature."""
     title: str
     """The feature's name in error messages, such as ``High availability``."""
     since: str
-    """The first version that supports it, such as ``0.2``."""
+    """The first version of Kvorum that supports the feature, such as ``0.2``."""
 
 
 SIGNED_PARAMETERS = Feature("signed-parameters", "Requests between nodes with signed parameters", "0.2")
@@ -49,7 +49,7 @@ FEATURES: tuple[Feature, ...] = (
     REPLICATION,
     GENERATIONS,
 )
-"""The features of this version beyond 0.1.0. Append only: older nodes rely on these names."""
+"""The features that were added after 0.1.0. Only append to this list: older nodes rely on these names."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,9 +57,9 @@ class Advertised:
     """The version and features of a node, as in its published record and in its version.json."""
 
     version: str = ""
-    """Empty if the node has published nothing."""
+    """The node's version of Kvorum; empty if the node has published nothing."""
     features: tuple[str, ...] | None = None
-    """``None`` if the node's version does not publish features."""
+    """The names of the supported features; ``None`` if the node's version is too old to publish them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +73,7 @@ class NodeVersion:
 
 @dataclass(frozen=True, slots=True)
 class NodeVersions:
-    """All nodes of the cluster, by name."""
+    """The versions and features of all nodes of the cluster, sorted by node name."""
 
     nodes: Sequence[NodeVersion] = field(default_factory=tuple)
 
@@ -82,7 +82,7 @@ class NodeVersions:
         return not self._without(feature)
 
     def wanting(self, feature: Feature) -> str:
-        """Returns the sentence that says which nodes must be upgraded for the feature, or "" if none."""
+        """Returns a message that names the nodes to upgrade for the feature, or "" if all support it."""
         without = self._without(feature)
         if not without:
             return ""
@@ -97,7 +97,7 @@ class NodeVersions:
         return said
 
     def difference(self) -> str:
-        """Returns the sentence that says which nodes have an older version, or "" if all have the same."""
+        """Returns a message that names the nodes with an older version, or "" if all have the same."""
         known = [one for one in self.nodes if one.told.version]
         newest = max((one.told.version for one in known), key=_numbers, default="")
         older = [one for one in known if one.told.version != newest]
@@ -119,15 +119,15 @@ def own(version: str) -> Advertised:
 
 
 def note_path(node: str) -> str:
-    """Returns the store path of a node's note: the file that saves its version and features.
+    """Returns the store path of a node's version.json, which records the node's version and features.
 
-    The note is removed with the node's folder.
+    The file is removed together with the node's folder.
     """
     return f"nodes/{node}/version.json"
 
 
 def note(told: Advertised) -> str:
-    """Returns the text of a note."""
+    """Returns the content of a version.json for this version and these features."""
     return json.dumps(asdict(told)) + "\n"
 
 
@@ -142,12 +142,16 @@ def noted(text: str) -> Advertised:
 
 
 def keeper(told: Mapping[str, Advertised]) -> str | None:
-    """Returns the online node that writes the version.json files: the first by name that supports them."""
+    """Returns the node that is responsible for writing all version.json files, or ``None``.
+
+    ``told`` maps each online node to what it has published. Of the nodes that publish features, the first in
+    alphabetical order is chosen.
+    """
     return min((node for node, one in told.items() if one.features is not None), default=None)
 
 
 def _have(nodes: Sequence[NodeVersion]) -> str:
-    """Returns ``n1 has 0.2.0, n2 and n3 have 0.1.0``, with the versions in the order of their first nodes."""
+    """Returns the nodes grouped by version, such as ``n1 has 0.2.0, n2 and n3 have 0.1.0``."""
     by_version: dict[str, list[str]] = {}
     for one in nodes:
         by_version.setdefault(one.told.version, []).append(one.node)

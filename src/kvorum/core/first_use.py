@@ -11,10 +11,10 @@ from importlib import import_module
 
 
 def first_use(package: str, names: Mapping[str, str]) -> Callable[[str], object]:
-    """Returns the ``__getattr__`` of a package.
+    """Returns a ``__getattr__`` function for a package that imports each public name on demand.
 
-    ``names`` maps each module to its public names, separated by spaces. ``public=own`` exports the module's
-    ``own`` under the name ``public``.
+    ``names`` maps each module to its public names, separated by spaces. An entry of the form ``alias=name``
+    exports the module's ``name`` as ``alias``.
     """
     homes = {
         public: (module, own or public)

@@ -1,6 +1,6 @@
 """The identifiers of nodes, guests, storages, volumes and tasks (UPIDs).
 
-Every function here either returns a valid value or raises ``ValueError`` with a sentence.
+Every function here either returns a valid value or raises ``ValueError`` with a message for the user.
 """
 
 from __future__ import annotations
@@ -96,7 +96,7 @@ class Upid:
 
     @classmethod
     def parse(cls, text: str) -> Upid:
-        """Parse the nine fields, which are separated by colons.
+        """Parse a UPID, whose fields are separated by colons.
 
         Raises ``ValueError`` if the text is not a UPID.
         """

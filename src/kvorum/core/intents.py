@@ -11,9 +11,9 @@ Typical use, with ``Recovery`` for interrupted operations::
         await make_volume(name)
         await asyncio.to_thread(intent.remove)  # the volume is complete
 
-If the block ends before ``remove``, the record stays, and ``remove_copy`` gets it. ``remove_copy`` must be
-idempotent, because it may be interrupted too. A later version must be able to read the records of this one.
-So change a record's type only by adding fields with defaults.
+If the block ends before ``remove``, the record stays, and recovery later passes it to ``remove_copy``. That
+function must be idempotent, because it may be interrupted too. Later versions of Kvorum must be able to read
+old records, so change a record's type only by adding fields with defaults.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class Unreadable(KvorumError):
 
 
 class Intent(Generic[T]):
-    """The record of one operation, in a file of its own. All methods block for the disk."""
+    """The record of one operation, in a file of its own. All methods block on disk I/O."""
 
     def __init__(self, path: Path, kind: type[T]) -> None:
         self.path = path
@@ -63,7 +63,7 @@ class Intent(Generic[T]):
             raise Unreadable(f"can't read '{self.path}': {error}; check the file, then remove it") from None
 
     def write(self, record: T) -> None:
-        """Write or replace the record. Returns when it would survive a power cut. Raises ``OSError``."""
+        """Write or replace the record, and sync it to disk. Raises ``OSError``."""
         before, self.record = self.record, record
         try:
             durable.write(self.path, json.dumps(msgspec.to_builtins(record, str_keys=True)).encode())
@@ -80,9 +80,9 @@ class Intent(Generic[T]):
 def read_all(
     directory: Path, kind: type[T], passing: Container[Path] = ()
 ) -> list[tuple[Intent[T], T | str]]:
-    """Returns the records in a directory, except those whose files are in ``passing``.
+    """Returns an (intent, record) pair for each record in a directory, skipping the files in ``passing``.
 
-    If a record can't be read, the error message is returned instead. Blocks.
+    For an unreadable record, the error message takes the record's place. Blocks on the disk.
     """
     found: list[tuple[Intent[T], T | str]] = []
     for path in sorted(directory.glob(f"*{SUFFIX}")):
@@ -102,8 +102,8 @@ def read_all(
 class IntentLog(Generic[T]):
     """The records of one kind of operation, in a directory of their own.
 
-    Only one daemon may use the directory, because the constructor removes half-written records. The
-    operations of such records were never started.
+    Only one daemon may use the directory, because the constructor removes half-written records. Removing them
+    is safe: an operation only begins after its record is complete.
     """
 
     def __init__(self, directory: Path, kind: type[T]) -> None:
@@ -118,16 +118,18 @@ class IntentLog(Generic[T]):
             draft.unlink(missing_ok=True)
 
     def begin(self, name: str = "") -> Intent[T]:
-        """Returns an intent without a record. Its operation counts as running until ``end`` is called.
+        """Register a running operation, and return its intent, which has no record yet.
 
-        ``name`` is the name of the file without its suffix. By default, it is random.
+        The operation counts as running until ``end`` is called.
+
+        ``name`` is the name of the record's file, without the suffix. By default, the name is random.
         """
         intent = Intent(self.directory / f"{name or secrets.token_hex(8)}{SUFFIX}", self._kind)
         self._under_way[intent.path] = intent
         return intent
 
     def end(self, intent: Intent[T]) -> None:
-        """Note that the operation no longer runs. If its record still exists, it is unfinished.
+        """Mark the operation as no longer running. If its record still exists, ``finish`` has to handle it.
 
         A thread other than the event loop's may call this only while the intent has no record.
         """
@@ -137,7 +139,7 @@ class IntentLog(Generic[T]):
 
     @contextlib.contextmanager
     def operation(self, name: str = "") -> Iterator[Intent[T]]:
-        """Call ``begin``, and ``end`` at the end of the block."""
+        """A context manager that calls ``begin`` on entry and ``end`` on exit, and yields the intent."""
         intent = self.begin(name)
         try:
             yield intent
@@ -151,9 +153,9 @@ class IntentLog(Generic[T]):
         return [each.record for each in held if each.record is not None]
 
     def unfinished(self) -> list[tuple[Intent[T], T | str]]:
-        """Returns the intents of all operations that this daemon is not running, with their records.
+        """Returns an (intent, record) pair for each recorded operation that this daemon is not running.
 
-        If a record can't be read, the error message is returned instead. Blocks.
+        For an unreadable record, the error message takes the record's place. Blocks on the disk.
         """
         return read_all(self.directory, self._kind, self._under_way)
 
@@ -161,7 +163,8 @@ class IntentLog(Generic[T]):
         """Finish or undo each unfinished operation with ``finish``, and remove its record.
 
         If ``finish`` raises ``KvorumError``, ``OSError`` or ``ValueError``, the record stays, and ``left`` is
-        set. ``tell`` gets the reason. Without ``tell``, the reason is logged once.
+        set. ``tell`` is called with the error message. Without ``tell``, the message is logged once per
+        record.
         """
         async with self._finishing:
             for intent, record in await asyncio.to_thread(self.unfinished):
@@ -173,7 +176,7 @@ class IntentLog(Generic[T]):
     async def finish_one(
         self, intent: Intent[T], record: T, finish: Finish[T], tell: Tell | None = None
     ) -> None:
-        """Like ``finish``, for one operation that the caller has not ended."""
+        """Like the method ``finish``, but for a single operation that may still be registered as running."""
         try:
             await finish(record)
             await asyncio.to_thread(intent.remove)

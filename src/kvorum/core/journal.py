@@ -13,7 +13,7 @@ _OWN = ("kvorum.", "__main__")
 def log_to_stderr(level: int = logging.INFO) -> None:
     """Log to standard error, from this level on.
 
-    The journal gets each line's level, so that ``journalctl -p warning`` works.
+    Under systemd, each line is prefixed with its priority, so that ``journalctl -p warning`` works.
     """
     handler = logging.StreamHandler(sys.stderr)
     plain = logging.Formatter("%(levelname)s: %(name)s: %(message)s")
@@ -25,7 +25,7 @@ class JournalFormatter(logging.Formatter):
     """Prefixes each line with its priority (sd-daemon(3)), and adds the logger's name for libraries."""
 
     def format(self, record: logging.LogRecord) -> str:
-        """Returns the lines of a record."""
+        """Returns the formatted log record, with the priority prefix on each line."""
         text = super().format(record)
         if not record.name.startswith(_OWN):
             text = f"{record.name}: {text}"

@@ -1,8 +1,8 @@
-"""Files with ``key: value`` lines after a description, such as datacenter.cfg and nodes/N/config.
+"""Parses and edits files of ``key: value`` lines, such as datacenter.cfg and nodes/N/config.
 
-The first lines that begin with ``#`` are the description (Markdown). In them, ``%XX`` replaces characters
-that would break a line. Everything else is preserved: unknown keys, order, blank lines and later comments. An
-edit changes only the lines of the options that it sets or removes.
+The ``#`` lines at the top of the file are its description, in Markdown. Unprintable characters and ``%`` are
+percent-encoded in the description. Everything else is preserved: unknown keys, order, blank lines and later
+comments. An edit changes only the lines of the options that it sets or removes.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from kvorum.core.sections import Problem
 
 @dataclass(frozen=True, slots=True)
 class OptionsFile:
-    """The content of such a file. It is immutable: an edit returns a new object."""
+    """The content of an options file. It is immutable: an edit returns a new object."""
 
     head: tuple[str, ...]
     """The lines of the description. Like all lines here, they include their newlines."""
@@ -66,7 +66,7 @@ class OptionsFile:
         return tuple(found)
 
     def line_of(self, key: str) -> int:
-        """Returns the number of the line whose value counts for an option, or 0 if it is not set."""
+        """Returns the number of the last line that sets an option, or 0 if the option is not set."""
         return max(
             (n for n, line in enumerate(self.body, len(self.head) + 1) if _option(line)[0] == key), default=0
         )

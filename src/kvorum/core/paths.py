@@ -1,7 +1,7 @@
 """The paths on a node: the standard ones of an installed system, or all under one directory.
 
-``kvorum serve`` and the tests use a directory of their own as an ordinary user. No other code contains
-absolute paths.
+``kvorum serve`` and the tests run as an ordinary user, so they keep everything under a directory of their
+own. Other code gets its paths from this module instead of hard-coding them.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ class Paths(NamedTuple):
     state: Path
     """Data of this node that must survive a reboot."""
     log: Path
-    """The logs. Those of tasks, and their index, are in ``log/tasks``."""
+    """The log directory. The task logs and their index are in its subdirectory ``tasks``."""
 
     @classmethod
     def system(cls) -> Paths:

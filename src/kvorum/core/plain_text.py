@@ -1,4 +1,4 @@
-"""Converts files that people edit from bytes to lines, and back without losing a byte.
+"""Splits hand-edited files into lines, and converts the lines back to bytes without losing any.
 
     text = decode(data)
     for line in lines(text):
@@ -37,8 +37,8 @@ _LONE = re.compile(r"[\ud800-\udc7f\udd00-\udfff]")
 def decode(data: bytes) -> str:
     """Returns the text of a file. ``encode`` turns it back into the same bytes.
 
-    Bytes that are not valid UTF-8 become surrogates. UTF-16 with a byte-order mark, which Windows calls
-    Unicode, is supported, too.
+    Bytes that are not valid UTF-8 become surrogates. UTF-16 with a byte-order mark ("Unicode" in Windows
+    editors) is also supported.
     """
     for start, (mark, encoding) in _UTF16.items():
         if data.startswith(mark) and len(data) % 2 == 0:
@@ -47,9 +47,9 @@ def decode(data: bytes) -> str:
 
 
 def encode(text: str) -> bytes:
-    """Returns the bytes of a text, including those that ``decode`` found to be invalid UTF-8.
+    """Encodes a text, and restores the invalid UTF-8 bytes that ``decode`` turned into surrogates.
 
-    Surrogates that don't stand for a byte, which a request may contain, become ``?``.
+    Any other surrogate becomes ``?``. Such surrogates can arrive in an API request.
     """
     if text[:3] in _UTF16:
         mark, encoding = _UTF16[text[:3]]
@@ -61,25 +61,25 @@ def encode(text: str) -> bytes:
 
 
 def unmarked(text: str) -> tuple[str, str]:
-    """Returns the encoding mark at the start of a text, which may be empty, and the rest."""
+    """Splits a text into its byte-order mark or UTF-16 prefix ("" if it has none) and the rest."""
     end = 3 if text[:3] in _UTF16 else int(text.startswith(BYTE_ORDER_MARK))
     return text[:end], text[end:]
 
 
 def readable(text: str) -> str:
-    """Returns the text for people and JSON. Bytes that are not valid UTF-8 are read as Windows-1252."""
+    """Returns the text in a form fit for display and JSON. Invalid UTF-8 bytes are read as Windows-1252."""
     if text.isascii():
         return text
     return _LONE.sub("\ufffd", _FOREIGN.sub(lambda match: _windows(encode(match[0])), text))
 
 
 def visible(text: str) -> str:
-    """Returns the text for a message. Invisible characters are named, such as ``<U+00A0>``."""
+    """Returns the text for an error message, with invisible characters spelled out as in ``<U+00A0>``."""
     return _STRANGE.sub(lambda match: f"<U+{ord(match[0]):04X}>", readable(text))
 
 
 def lines(text: str) -> list[str]:
-    """Returns the lines with their newlines. Joined, they are the text."""
+    """Splits a text into lines that keep their newlines, so that joining them restores the text."""
     found = text.split("\n")
     return [f"{line}\n" for line in found[:-1]] + ([found[-1]] if found[-1] else [])
 
@@ -103,7 +103,7 @@ def indented(line: str) -> bool:
 
 
 def key_and_value(line: str) -> tuple[str, str]:
-    """Returns the first word of a line, and the rest without the blanks in between."""
+    """Splits a line into its first word and the rest, both stripped. The rest may be empty."""
     words = stripped(line).split(maxsplit=1)
     return (stripped(words[0]), stripped(words[1])) if len(words) == 2 else ("".join(words), "")
 
@@ -119,7 +119,10 @@ def _windows(data: bytes) -> str:
 
 
 def single_line(key: str, text: str) -> str:
-    """Returns an option's value. Raises ``ParameterError`` if it has a line break or control character."""
+    """Returns ``text`` if it is valid as the value of the option ``key``.
+
+    Raises ``ParameterError`` if it contains a line break or another control character, except a tab.
+    """
     if any(ord(character) < 32 and character != "\t" for character in text):
         raise ParameterError({key: "it has several lines or a control character; write a single line"})
     return text

@@ -1,8 +1,8 @@
 """Property strings: ``value,key=value,key=value``, the small format inside many configuration values.
 
-One key may be the default, which is written without its name: ``local:100/disk.qcow2,size=4G``. Empty parts,
-keys without a value, and invisible characters around keys and values are ignored. Duplicate keys are errors.
-The order is preserved.
+A format may have a default key, whose value is written without ``key=``, as in
+``local:100/disk.qcow2,size=4G``. Empty parts, keys without a value, and invisible characters around keys and
+values are ignored. Duplicate keys are errors. The order is preserved.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ def parts(text: str) -> Iterator[tuple[str, str]]:
 
 
 def parse(text: str, default_key: str | None = None) -> dict[str, str]:
-    """Split a property string into its keys, in order.
+    """Parse a property string into a dict, in order. A part without ``=`` is the value of ``default_key``.
 
-    Raises ``ValueError`` if a key is repeated, or if a part without ``=`` is not the default value.
+    Raises ``ValueError`` if a key is repeated, or if a part has no ``=`` and there is no default key.
     """
     result: dict[str, str] = {}
     for name, value in parts(text):

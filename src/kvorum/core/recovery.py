@@ -1,7 +1,8 @@
 """Finishes operations that were interrupted by a failure, a crash or a power cut.
 
-Each kind of operation registers a function that does this, a finisher. If a finisher fails, it is called
-again every minute, and whenever the cluster's membership changes, for instance when quorum returns.
+Each kind of operation registers a *finisher*: a function that completes or undoes its interrupted operations.
+If a finisher fails, it is called again every minute, and whenever the cluster's membership changes, for
+instance when quorum returns.
 """
 
 from __future__ import annotations
@@ -19,8 +20,8 @@ log = logging.getLogger(__name__)
 
 RETRY_S = 60.0
 LEAST_PAUSE_S = 1.0
-"""The minimum pause between two attempts, in seconds. An attempt may itself change the membership, which
-triggers the next attempt."""
+"""The minimum pause between two attempts, in seconds. It prevents a busy loop: an attempt may itself change
+the membership, which triggers the next attempt."""
 Finish = Callable[[], Awaitable[None]]
 
 
@@ -45,9 +46,9 @@ class Recovery:
     ) -> None:
         """Add a finisher. ``run`` calls it at the start, and again while ``left`` is set.
 
-        ``finish`` sets ``left`` itself if it has to be called again, and reports the reason once. By default,
-        it is only called with quorum. With ``alone_every_s``, it is also called without quorum, and that
-        value is the pause between two calls in seconds.
+        ``finish`` must set ``left`` if it needs to be called again, and should log the reason only once. By
+        default, ``finish`` is only called while the node has quorum. If ``alone_every_s`` is given,
+        ``finish`` is also called without quorum, with a pause of that many seconds between calls.
         """
         left.set()
         self._finishers.append(_Finisher(kind, finish, left, alone_every_s))

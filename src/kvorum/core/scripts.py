@@ -10,18 +10,19 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 
 LAST_OUTPUT_S = 1.0
-"""Seconds for which output is still passed on after a script has ended, such as that of its ``tee``."""
+"""How long output is still read after the script has exited, in seconds. A child process such as ``tee`` may
+still be writing."""
 
 
 class ScriptFailed(Exception):
-    """A script can't be run, or has failed. The text has the reason."""
+    """A script can't be run, or has failed. The message gives the reason."""
 
 
 class _Script(asyncio.SubprocessProtocol):
-    """The output and the end of a script.
+    """The subprocess protocol that collects a script's output and notices when the script exits.
 
-    ``asyncio.subprocess.Process`` would also wait for background children that keep the output open. Here,
-    their later output is read and dropped, so that they neither block nor get a SIGPIPE.
+    ``asyncio.subprocess.Process`` would also wait for background children that keep the output pipe open.
+    This class reads and discards their later output, so that they neither block nor get a SIGPIPE.
     """
 
     def __init__(self) -> None:
@@ -58,10 +59,11 @@ async def run(
     deadline_s: float,
     environment: Mapping[str, str] = MappingProxyType({}),
 ) -> None:
-    """Run a script, and call ``say`` with each line of its output. ``environment`` has further variables.
+    """Run a script, and call ``say`` with each line of its output.
 
-    After the deadline or a cancellation, the script is killed with the processes that it has started. If it
-    ends by itself, they keep running. Raises ``ScriptFailed``.
+    ``environment`` contains additional environment variables. At the deadline or on cancellation, the script
+    and its child processes are killed. If the script exits by itself, its children keep running. Raises
+    ``ScriptFailed``.
     """
     try:
         process, script = await asyncio.get_running_loop().subprocess_exec(

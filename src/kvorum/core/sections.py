@@ -1,8 +1,8 @@
-"""Section files, the format of the cluster's lists: ``type: id``, then indented ``key value`` lines.
+"""Parses and edits section files. A section is a ``type: id`` line and indented ``key value`` lines.
 
 storage.cfg, domains.cfg, replication.cfg, jobs.cfg and ha/*.cfg have this format. A ``SectionFile`` preserves
-every line; an edit changes only the lines of its options. An error in a section is recorded there
-(``Section.problems``) and does not affect the others.
+every line; an edit changes only the lines of its options. An error in a section is recorded in
+``Section.problems`` and does not affect the other sections.
 """
 
 from __future__ import annotations
@@ -36,12 +36,12 @@ _FLAGS = frozenset({
 """The options that mean ``1`` when written without a value. Any other option without a value is unset."""
 
 Settings = Mapping[str, str | Sequence[str]]
-"""New values of options. Several values are written as one line each."""
+"""Maps option keys to their new values. A sequence of values is written as one line per value."""
 
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """An error in a line, as a sentence without the file's name."""
+    """An error in a file: the line number, and a message that does not include the file's name."""
 
     line: int
     cause: str
@@ -70,7 +70,7 @@ class Section:
     """The blank lines and comments between this section and the next one."""
 
     def line_of(self, key: str) -> int:
-        """Returns the number of an option's line, or that of the section's first line if it is not set."""
+        """Returns an option's line number, or the section's first line number if the option is not set."""
         return next((self.line + n for n, found, _ in _options(self.body) if found == key), self.line)
 
     def values(self, key: str) -> tuple[str, ...]:
@@ -114,7 +114,7 @@ class SectionFile:
     """A whole file. It is immutable: an edit returns a new object."""
 
     sections: tuple[Section, ...] = ()
-    """All sections in order, including those without a name or with a repeated one."""
+    """All sections in order, including sections whose name is missing or duplicated."""
     top: tuple[str, ...] = ()
     """The lines above the first section."""
     problems: tuple[Problem, ...] = ()
@@ -220,7 +220,7 @@ def problems(text: str) -> tuple[Problem, ...]:
 
 
 def twice(section: Section, first: int) -> Problem:
-    """Returns the problem for a section that repeats the name of the section in line ``first``."""
+    """Returns the problem for a duplicate section. ``first`` is the line of the first definition."""
     cause = f"'{visible(section.id)}' is defined twice; only the definition in line {first} takes effect"
     return Problem(section.line, cause)
 
@@ -253,7 +253,7 @@ def _each(key: str, value: str | Sequence[str]) -> list[str]:
 
 
 def _options(body: Iterable[str]) -> Iterable[tuple[int, str, str]]:
-    """Yields the line within the section, the key and the value of each option."""
+    """Yields (line offset within the section, key, value) for each option."""
     for at, line in enumerate(body):
         if at and not _is_note(line):
             yield at, *key_and_value(line)
@@ -284,7 +284,7 @@ def _joined(body: list[str]) -> list[str]:
 
 
 def _directly_above(below: list[str]) -> list[str]:
-    """Remove the comment directly above a section from the lines before it, and return it."""
+    """Remove the comment lines at the end of ``below``, and return them: they belong to the next section."""
     at = len(below)
     while at and stripped(below[at - 1]) and not indented(below[at - 1]):
         at -= 1

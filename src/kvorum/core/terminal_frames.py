@@ -42,7 +42,7 @@ class Frames:
         self._rest = b""
 
     def feed(self, data: bytes) -> list[Frame]:
-        """Returns the frames that are complete now. Raises ``BadFrame``."""
+        """Add received bytes, and return the frames that they complete. Raises ``BadFrame``."""
         self._rest += data
         found: list[Frame] = []
         while self._rest:
@@ -81,7 +81,7 @@ class Frames:
                 raise BadFrame(f"a frame that begins with {other!r}")
 
     def _numbers(self, count: int) -> tuple[int, tuple[int, ...]] | None:
-        """Returns the length of the header and its numbers, or ``None`` while it is incomplete."""
+        """Returns the header's length and its ``count`` numbers, or ``None`` if the header is incomplete."""
         head = self._rest[:_HEAD_BYTES]
         parts = head.split(b":", count + 1)
         if len(parts) < count + 2:

@@ -9,10 +9,10 @@ from typing import Any
 async def until_first(
     *tasks: asyncio.Future[Any], timeout_s: float | None = None
 ) -> set[asyncio.Future[Any]]:
-    """Wait until one of the tasks has ended, at most ``timeout_s`` seconds; returns those that have.
+    """Wait until a task has finished or ``timeout_s`` seconds have passed, and return the finished tasks.
 
-    The others are cancelled and awaited, also if the caller is cancelled. Errors of the tasks are not raised
-    here: ``result()`` raises them.
+    The other tasks are cancelled and awaited, even if the caller is cancelled. This function does not raise a
+    task's exception; call the task's ``result()`` to get it.
     """
     try:
         done, _ = await asyncio.wait(tasks, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)

@@ -16,7 +16,7 @@ def open_log(path: Path, mode: int = 0o640) -> int:
 
 
 def append(descriptor: int, data: bytes) -> int:
-    """Append ``data`` and return the new size of the file. Raises ``OSError`` and then appends nothing.
+    """Append ``data`` and return the new file size. On ``OSError``, nothing has been appended.
 
     The file must have only one writer.
     """
