@@ -33,13 +33,13 @@ class Cfg(Handle):
     def reload(self) -> None:
         """Make corosync on every node of the partition reload its corosync.conf.
 
-        Raises ``CorosyncError`` if this node's corosync refuses its file; it then keeps its configuration.
+        Raises ``CorosyncError`` if the local Corosync rejects its file and keeps the old configuration.
         Errors on other nodes are not reported.
         """
         self._call("corosync_cfg_reload_config")
 
     def kill_node(self, nodeid: int, reason: str) -> None:
-        """Make the corosync of a node leave and exit."""
+        """Tell Corosync on the given node to leave the cluster and exit."""
         self._call("corosync_cfg_kill_node", nodeid, reason.encode())
 
     def addresses(self, nodeid: int) -> tuple[str, ...]:

@@ -14,13 +14,13 @@ MAX_LINKS = 8
 TOKEN_MS = 1000
 TOKEN_COEFFICIENT_MS = 125
 SEQNO_UNCHANGED_ROTATIONS = 1
-"""The rotations of an idle token before it pauses (corosync.conf(5); the default is 30). Each rotation wakes
-every node and delays the next message."""
+"""The number of idle rotations after which Corosync's token pauses (``seqno_unchanged_const`` in
+corosync.conf(5); the default is 30). Each rotation wakes every node and delays the next message."""
 
 
 @dataclass(frozen=True, slots=True)
 class ConfiguredNode:
-    """One node in the nodelist. ``addresses`` has its addresses by link number."""
+    """One node in the nodelist. ``addresses`` maps each link number to the node's address on that link."""
 
     name: str
     nodeid: int
@@ -77,7 +77,7 @@ class Configuration:
 
     @property
     def two_node(self) -> bool:
-        """Whether one node of two is enough (``two_node`` in votequorum(5))."""
+        """Whether one of the two nodes has quorum on its own (``two_node`` in votequorum(5))."""
         quorum = self.document.joined("quorum")
         asked = quorum is not None and (quorum.get("two_node") or "0") != "0"
         return asked and self.device is None and [node.votes for node in self.nodes] == [1, 1]
@@ -94,7 +94,7 @@ class Configuration:
 
     @property
     def quorum(self) -> int:
-        """The number of votes that are needed: more than half, or one with ``two_node``."""
+        """The number of votes needed for quorum: more than half of all votes, or 1 with ``two_node``."""
         return 1 if self.two_node else self.total_votes // 2 + 1
 
     def node(self, name: str) -> ConfiguredNode | None:
@@ -124,7 +124,7 @@ class Configuration:
         return self._edit(self.document.with_section(nodelist.without_section(section), instead_of=nodelist))
 
     def with_nodes(self, nodes: Iterable[ConfiguredNode]) -> Configuration:
-        """Replace the nodes. Those that have not changed keep their lines."""
+        """Replace the list of nodes. The text of unchanged nodes is preserved."""
         wanted, nodelist = list(nodes), self.document.section("nodelist")
         same = {node.nodeid for node in self.nodes if node in wanted}
         kept = nodelist if nodelist is not None else Section("nodelist")
@@ -150,7 +150,7 @@ class Configuration:
     def with_link(
         self, link: int, addresses: Mapping[str, str], options: Mapping[str, str] | None = None
     ) -> Configuration:
-        """Add a link with an address for each node by name.
+        """Add a link. ``addresses`` maps each node's name to its address on the new link.
 
         Raises ``DocumentError`` if an address is in use.
         """
@@ -164,7 +164,7 @@ class Configuration:
         )
 
     def without_link(self, link: int) -> Configuration:
-        """Remove a link with the addresses of all nodes and its section in totem."""
+        """Remove a link: every node's address on it, and its ``interface`` section in totem."""
         document = self.document
         for node in self.nodes:
             document = _with_node_changed(document, node.name, lambda s: s.unset(f"ring{link}_addr"))
@@ -178,7 +178,7 @@ class Configuration:
         return self._edit(_with_node_changed(self.document, old, lambda node: node.set("name", new)))
 
     def with_keyfile(self, path: str | None) -> Configuration:
-        """Set the file with the key of the links, or ``None`` for Corosync's usual one."""
+        """Set the path of the key file that encrypts the links. ``None`` selects Corosync's default path."""
         totem = self.document.home("totem", "keyfile")
         assert totem is not None
         new = totem.set("keyfile", path) if path is not None else totem.unset("keyfile")
@@ -196,7 +196,7 @@ class Configuration:
         return self.document.sections("totem")[-1], None
 
     def with_version(self, version: int) -> Configuration:
-        """Returns a copy with this version."""
+        """Returns a copy with this ``config_version``."""
         totem = self.document.home("totem", "config_version")
         assert totem is not None
         new = totem.set("config_version", str(version))
@@ -213,7 +213,7 @@ def new_cluster(
     *,
     token_coefficient: int = TOKEN_COEFFICIENT_MS,
 ) -> Configuration:
-    """Returns the configuration of a cluster with one node, as version 1.
+    """Returns the configuration of a new cluster with a single node and ``config_version`` 1.
 
     ``priorities`` maps link numbers to their ``knet_link_priority``.
     """

@@ -1,4 +1,4 @@
-"""Closed process groups (cpg_overview(8)): messages to all members in a total order, and the membership."""
+"""Corosync's closed process groups (cpg_overview(8)), which deliver messages in a total order."""
 
 from __future__ import annotations
 
@@ -65,14 +65,16 @@ Deliver = Callable[[int, int, bytes], None]
 GroupChange = Callable[[tuple[Address, ...], tuple[Departure, ...], tuple[Departure, ...]], None]
 """Called with (members, left, joined) when the group changes, in order with the messages."""
 TotemChange = Callable[[RingId, tuple[int, ...]], None]
-"""Called with (ring id, node ids) for a new totem ring, after ``GroupChange``, and once after joining."""
+"""Called with (ring id, node ids) once after joining, and then for each new totem ring. For a new ring, it is
+called after ``GroupChange``."""
 
 
 class Cpg(Handle):
     """A member of one group.
 
-    A message may have up to ``max_message_bytes`` (about 1 MB); the caller must split larger ones. Raises
-    ``CorosyncGone`` if corosync is not running, and ``CorosyncMissing`` without its libraries.
+    A message may be at most ``max_message_bytes`` long (about 1 MB); the caller must split larger ones.
+    Raises ``CorosyncGone`` if Corosync is not running, and ``CorosyncMissing`` if its libraries are not
+    installed.
     """
 
     _service = "cpg"
@@ -130,7 +132,8 @@ class Cpg(Handle):
     async def send(self, data: bytes, *, timeout: float = 10.0) -> None:
         """Send a message, waiting while Corosync is busy. Messages are sent in the order of the calls.
 
-        Raises ``CorosyncBusy`` if Corosync is busy for ``timeout`` seconds. The message was not sent then.
+        Raises ``CorosyncBusy`` if Corosync is busy for ``timeout`` seconds. In that case, the message was not
+        sent.
         """
         import asyncio
 
@@ -148,7 +151,7 @@ class Cpg(Handle):
 
     @property
     def max_message_bytes(self) -> int:
-        """The size of the largest message."""
+        """The maximum size of a message, in bytes."""
         value = ffi.new("uint32_t *")
         self._call("cpg_max_atomic_msgsize_get", value)
         return int(value[0])

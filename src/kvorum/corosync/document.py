@@ -1,8 +1,8 @@
 """Parses, edits and renders the text of corosync.conf (corosync.conf(5)) without losing anything.
 
-A document is a tree of sections, entries (``key: value``) and notes (comments, blank lines). Each has its
-original line, so parts that were not edited are rendered byte for byte. New lines are indented by two blanks
-per level. All objects are immutable: an edit returns a new document.
+A document is a tree of sections, entries (``key: value``) and notes (comments, blank lines). Each item keeps
+its original text, so parts that were not edited are rendered byte for byte. New lines are indented by two
+blanks per level. All objects are immutable: an edit returns a new document.
 """
 
 from __future__ import annotations
@@ -25,19 +25,19 @@ _BLANKS = " \t\r\n\f\v"
 
 
 class DocumentError(KvorumError):
-    """corosync.conf is invalid. The sentence names the line and what is allowed there."""
+    """corosync.conf is invalid. The message names the line and what is allowed there."""
 
 
 @dataclass(frozen=True, slots=True)
 class Note:
-    """A comment or a blank line, unchanged."""
+    """A comment or a blank line, exactly as it appears in the file."""
 
     raw: str
 
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """``key: value``. ``raw`` is its original line, or ``None`` if it is new."""
+    """A ``key: value`` entry. ``raw`` is its original line, or ``None`` if the entry is new."""
 
     key: str
     value: str
@@ -47,7 +47,7 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Section:
-    """``name { … }``. ``opening`` and ``closing`` are its original lines, or ``None`` if it is new."""
+    """A ``name { … }`` block. ``opening`` and ``closing`` are its original lines, or ``None`` if new."""
 
     name: str
     items: tuple[Item, ...] = ()
@@ -71,7 +71,7 @@ class Section:
         return found[-1] if found else None
 
     def values(self) -> dict[str, str]:
-        """Returns all entries in order."""
+        """Returns a dict of this section's keys and values, in the order of the file."""
         return {item.key: item.value for item in self.items if isinstance(item, Entry)}
 
     def sections(self, name: str) -> tuple[Section, ...]:
@@ -94,9 +94,10 @@ class Section:
         return replace(self, items=(*self.items[: last + 1], new, *self.items[last + 1 :]))
 
     def home(self, name: str, key: str) -> Section | None:
-        """Returns the section in which to edit ``key``, if there are several with the same name.
+        """Returns the subsection called ``name`` in which ``key`` must be edited, or ``None``.
 
-        Corosync reads them as one section: the last entry of a key counts.
+        Corosync merges sections of the same name, and the last entry of a key wins. So this returns the last
+        such section that contains the key, or the last one of all if none contains it.
         """
         found = self.sections(name)
         having = [section for section in found if section.entry(key) is not None] or list(found)
@@ -169,7 +170,11 @@ def render(root: Section) -> str:
 
 
 def integer(section: Section, key: str, default: int | None = None) -> int:
-    """Returns the value of a key as a whole number of at least 0. Raises ``DocumentError`` with its line."""
+    """Returns a key's value as a non-negative integer, or ``default`` if the key is missing.
+
+    Raises ``DocumentError`` with the line number if the value is invalid, or if the key is missing and has no
+    default.
+    """
     entry = section.entry(key)
     if entry is None:
         if default is None:
@@ -182,7 +187,7 @@ def integer(section: Section, key: str, default: int | None = None) -> int:
 
 
 def error_at(item: Entry | Section, text: str) -> DocumentError:
-    """Returns an error about an item, with the number of its line if it was read from a text."""
+    """Returns a ``DocumentError`` for an item. It includes the line number if the item came from a file."""
     return _error(item.line, text)
 
 

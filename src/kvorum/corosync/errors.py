@@ -49,7 +49,7 @@ NAMES = {
 class CorosyncError(KvorumError):
     """Corosync refused a call.
 
-    ``call`` is the library's function, and ``name`` Corosync's name of the error.
+    ``call`` is the name of the C function. ``name`` is Corosync's name for the error, such as CS_ERR_TOO_BIG.
     """
 
     def __init__(self, call: str, name: str, message: str = "") -> None:

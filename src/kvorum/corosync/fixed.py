@@ -4,8 +4,8 @@ Corosync reports a successful reload and increases ``config_version`` even if it
 logs "Modified entry 'totem.transport' in corosync.conf cannot be changed at run-time". The change then takes
 effect when a node restarts, which may cut the node off.
 
-The table is the result of trying each key of corosync.conf(5) and votequorum(5).
-``tests/lab/test_corosync_keys.py`` compares it with the installed Corosync.
+The tables below were made by trying each key of corosync.conf(5) and votequorum(5).
+``tests/lab/test_corosync_keys.py`` checks them against the installed Corosync.
 """
 
 from __future__ import annotations
@@ -47,7 +47,8 @@ LINK_AT_START_UDP: Mapping[str, str] = {
     "mcastaddr": "",
     "ttl": "1",
 }
-"""More link settings that are only read at the start. They apply to ``udp`` and ``udpu``, not to ``knet``."""
+"""Further link settings that Corosync only reads when it starts. They apply to the transports ``udp`` and
+``udpu``, not to ``knet``."""
 FIRST_PORT = 5405
 
 
@@ -74,7 +75,8 @@ def ignored(old: Configuration, new: Configuration) -> list[str]:
 def moved(old: Configuration, new: Configuration) -> Iterator[tuple[ConfiguredNode, int, str]]:
     """Yields (old node, link, new address) for each changed address. Corosync refuses such a change.
 
-    Host names are left to Corosync, since a new name may have the same address.
+    Only IP addresses are compared. Host names are left for Corosync to check, because a new name may resolve
+    to the same address.
     """
     after = {node.nodeid: node for node in new.nodes}
     for node in old.nodes:

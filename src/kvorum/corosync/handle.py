@@ -3,9 +3,8 @@
 Use a handle in one thread only. Its callbacks are never called within the C library: events are queued until
 the library's dispatch has returned. So a callback may send, close the handle or raise.
 
-The end of Corosync is reported once: the call that notices it raises ``CorosyncGone``, and an attached handle
-calls ``on_gone`` from the event loop exactly once, whichever call noticed the end. Calling ``close`` does not
-trigger ``on_gone``.
+When Corosync exits, the call that notices this raises ``CorosyncGone``. If the handle is attached to an event
+loop, the loop also calls ``on_gone``, exactly once. Calling ``close`` does not trigger ``on_gone``.
 """
 
 from __future__ import annotations
@@ -32,7 +31,8 @@ T = TypeVar("T")
 H = TypeVar("H", bound="Handle")
 
 DISPATCH_BATCH = 64
-"""The number of messages per wake-up, so that a flood does not block the event loop."""
+"""The maximum number of messages that are dispatched per wake-up, so that a flood does not block the event
+loop."""
 
 
 class Handle:
@@ -70,7 +70,7 @@ class Handle:
     def attach(self, on_gone: Callable[[CorosyncGone], None]) -> None:
         """Dispatch events in the running event loop. ``on_gone`` is called once when Corosync ends.
 
-        Exceptions of callbacks go to the loop's exception handler. Later events are still dispatched.
+        An exception in a callback goes to the loop's exception handler. Later events are still dispatched.
         """
         import asyncio  # imported here, since commands with a single query don't need it
 
@@ -124,7 +124,10 @@ class Handle:
         self._fileno = int(descriptor[0])
 
     def _call(self, function: str, *arguments: Any) -> None:
-        """Call ``function(handle, *arguments)``. Raises on errors, and reports the end of Corosync once."""
+        """Call ``function(handle, *arguments)``, and raise ``CorosyncError`` if it fails.
+
+        If the call finds that Corosync has exited, the handle is closed and ``on_gone`` is scheduled.
+        """
         self._require()
         try:
             call(self._service, function, self._handle, *arguments)
@@ -132,9 +135,10 @@ class Handle:
             raise self._lost(error) from None
 
     async def _patiently(self, attempt: Callable[[], T], timeout: float) -> T:
-        """Repeat ``attempt`` while Corosync is busy, after each event and after growing pauses.
+        """Retry ``attempt`` while Corosync is busy, and return its result.
 
-        Raises ``CorosyncBusy`` if it is still busy after ``timeout`` seconds.
+        Each retry follows the next event or a pause that keeps doubling, whichever comes first. Raises
+        ``CorosyncBusy`` if Corosync is still busy after ``timeout`` seconds.
         """
         import asyncio
 
@@ -223,7 +227,7 @@ class Handle:
 async def open_patiently(
     open_handle: Callable[[], H], *, timeout: float, wait: Callable[[float], Awaitable[None]] | None = None
 ) -> H:
-    """Open a handle as soon as Corosync accepts connections. There is no event for that, so try repeatedly.
+    """Open a handle, retrying until Corosync accepts connections (no event announces that).
 
     Raises the last ``CorosyncGone`` or ``CorosyncBusy`` after ``timeout`` seconds, and other errors at once.
     ``wait`` replaces the sleep between attempts (for tests).

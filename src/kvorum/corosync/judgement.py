@@ -1,6 +1,6 @@
 """Decides whether a new corosync.conf may replace the running one, before it is distributed. Pure.
 
-Besides a valid text, three conditions must hold:
+The text must be valid, and three further conditions must hold:
 
 1. Corosync applies the change without a restart (``fixed``).
 2. The present nodes keep their majority.
@@ -24,12 +24,12 @@ BY_HAND = (
     "copy the new file to /etc/corosync/corosync.conf on every node, then run 'systemctl restart "
     "corosync' on all of them; the cluster then adopts it"
 )
-"""The instructions for a change that a running Corosync ignores."""
+"""The instructions that tell an administrator how to apply a change that needs a restart of Corosync."""
 
 
 @dataclass(frozen=True, slots=True)
 class Judgement:
-    """The result of a check. ``errors`` forbid the change."""
+    """The result of checking a new corosync.conf. Any entry in ``errors`` forbids the change."""
 
     errors: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
@@ -45,16 +45,17 @@ def judge(
     force: bool = False,
     spread: bool = False,
 ) -> Judgement:
-    """Returns whether ``new_text`` may replace ``old`` while the nodes with the ids ``present`` are online.
+    """Checks whether ``new_text`` may replace ``old``. ``present`` contains the ids of the online nodes.
 
-    The text must be valid, have a higher version and the same cluster name, contain all present nodes (with
-    ``kept``: all nodes) with the same ids, and leave a majority to the present nodes. An empty ``present``
-    skips the checks that need it.
+    The new text must be valid, have a higher version, and keep the cluster's name. It must list every online
+    node under its old id, and the online nodes must still have a majority. If ``present`` is empty, the
+    checks that depend on it are skipped.
 
-    - ``behind`` names the online nodes that don't run ``old`` yet.
+    - ``behind`` names the online nodes that don't run ``old`` yet. Any such node forbids the change.
+    - ``kept`` requires that the offline nodes stay in the file, too.
     - ``force`` skips the checks of the majority and of ``behind``.
-    - ``spread`` is for a text that the cluster already uses. Then settings that Corosync ignores are no
-      error, since this node must not stay behind the others.
+    - ``spread`` means that the cluster already uses the new text. Changes that a running Corosync ignores are
+      then allowed, because this node must not fall behind the others.
     """
     try:
         new = Configuration.read(new_text)
@@ -114,7 +115,7 @@ def _nodes(old: Configuration, new: Configuration, present: Set[int], *, kept: b
 
 
 def _links(old: Configuration, new: Configuration) -> list[str]:
-    """Returns the errors of links and addresses, which Corosync would refuse."""
+    """Returns an error message for each problem with links or addresses that Corosync would refuse."""
     errors = []
     if lacking := [node.name for node in new.nodes if 0 not in node.addresses and 0 in old.links]:
         errors.append(
@@ -156,9 +157,10 @@ def _present(old: Configuration, new: Configuration, present: Set[int], behind: 
 
 
 def _two_majorities(old: Configuration, new: Configuration) -> tuple[str, str] | None:
-    """Returns two disjoint sets of voters, one with an old and one with a new majority, or ``None``.
+    """Looks for two disjoint sets of voters, one with a majority of the old votes and one of the new.
 
-    A QDevice that is added or removed is not counted, since its vote only counts after some time
+    Returns both sets as text, such as ``n1 and n2``, or ``None`` if there are no such sets. A QDevice that is
+    being added or removed is ignored, because its vote only counts after a settling time
     (store/protocol/views).
     """
     was = old.device.votes if old.device else 0

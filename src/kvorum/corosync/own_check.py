@@ -15,11 +15,15 @@ LIMIT_S = 3.0
 _SAID = re.compile(r"pars(?:er|e) error(?: in config)?: (.+)")
 _PLACE = re.compile(r"^/\S+?:(\d+): ")
 _HERE = ("local host", "local node")
-"""Errors with these words concern the checking machine and are ignored. ``judge`` checks the nodes."""
+"""Errors that contain these words are ignored: they are about the machine that runs the check, not about the
+file. ``judge`` checks the list of nodes instead."""
 
 
 async def own_check(text: str, program: str = PROGRAM) -> str:
-    """Returns Corosync's error for the text, or "" if there is none or Corosync can't be asked within 3 s."""
+    """Returns the error that ``corosync -t`` finds in the text, or "" if it finds none.
+
+    Also returns "" if Corosync can't be run or takes longer than 3 s.
+    """
     with tempfile.NamedTemporaryFile(prefix="corosync-", suffix=".conf") as file:
         file.write(text.encode(errors="surrogateescape"))
         file.flush()

@@ -26,13 +26,13 @@ class Running:
 
     @classmethod
     def of(cls, configuration: Configuration) -> Running:
-        """Returns what a Corosync would run after a start with this configuration."""
+        """Returns the version and nodes that Corosync would run after starting with this configuration."""
         nodes = sorted(configuration.nodes, key=lambda node: node.nodeid)
         return cls(configuration.config_version, tuple(nodes))
 
     @classmethod
     def read(cls, version: int, keys: Mapping[str, object]) -> Running:
-        """Create it from the keys below ``nodelist.`` in Corosync's map (cmap_keys(7))."""
+        """Create an instance from the ``nodelist.*`` keys of Corosync's cmap (cmap_keys(7))."""
         rows: dict[str, dict[str, object]] = {}
         for key, value in keys.items():
             if found := _NODE.fullmatch(key):
@@ -54,7 +54,7 @@ class Running:
     def text_among(self, known: Iterable[Configuration | None]) -> Configuration | None:
         """Returns the first configuration in ``known`` that has the running version and nodes.
 
-        If none matches, returns the first one with its version and nodes replaced by the running ones.
+        If none matches, returns a copy of the first configuration, changed to the running version and nodes.
         Returns ``None`` if ``known`` has no configuration.
         """
         candidates = [one for one in known if one is not None]

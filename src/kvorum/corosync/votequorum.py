@@ -51,7 +51,7 @@ class VoteInfo:
     total: int
     """The votes in the partition, including those of the QDevice."""
     quorum: int
-    """The number of votes that is needed."""
+    """The number of votes needed for quorum."""
     flags: Flag
     qdevice_votes: int
     qdevice_name: str

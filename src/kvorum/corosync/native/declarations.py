@@ -1,8 +1,8 @@
 """The declarations of Corosync's libraries that we use.
 
 They come from the headers of Corosync 3.1 (corotypes.h, cpg.h, quorum.h, votequorum.h, cmap.h, cfg.h).
-``library.py`` has the matching versions of the libraries. After a change here, run ``python -m
-kvorum.corosync.native.generate``; a test compares the result.
+``library.py`` names the matching library versions. After a change here, run
+``python -m kvorum.corosync.native.generate``; a test checks that the generated module is up to date.
 """
 
 DECLARATIONS = """

@@ -22,7 +22,8 @@ _LIBRARIES = {
     "cmap": ("libcmap.so.4", "libcmap4"),
     "cfg": ("libcfg.so.7", "libcfg7"),
 }
-"""The library of each service, with the version of its interface, and its Debian package."""
+"""Maps each service to its library's file name (with the ABI version) and the Debian package that contains
+it."""
 
 __all__ = [
     "CS_ERR_INTERRUPT",
