@@ -64,7 +64,7 @@ class Write(msgspec.Struct, frozen=True, tag="write"):
 
     @classmethod
     def of(cls, path: str, text: str) -> Write:
-        """Write a text from ``File.text``, changed or not. Bytes that are not valid UTF-8 are preserved."""
+        """Returns a ``Write`` for a text, and restores any invalid UTF-8 bytes that ``File.text`` read."""
         return cls(path, plain_text.encode(text))
 
 
@@ -124,7 +124,7 @@ class Expect(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Change(msgspec.Struct, frozen=True):
-    """One applied change: the file that is now at ``path``, or ``None`` if there is no file."""
+    """An applied change to one path. ``file`` is the new file, or ``None`` if the path has no file now."""
 
     version: int
     path: str
@@ -152,7 +152,7 @@ class Membership(msgspec.Struct, frozen=True):
     quorate: bool
     version: int
     reason: str = ""
-    """The reason why nothing can be changed, as a sentence; empty when quorate."""
+    """A message that explains why the store is read-only; empty when quorate."""
     config_version: int = 0
     adoptable: bool = False
     """Whether ``Store.adopt`` would make the store writable: this partition has a majority, but a missing
@@ -160,7 +160,8 @@ class Membership(msgspec.Struct, frozen=True):
     settled: bool = False
     """Whether the online members have agreed on their state.
 
-    If they depend on the QDevice's vote, this also means that no other partition can still count that vote.
+    If the members need the QDevice's vote for quorum, this also means that no other partition can still count
+    that vote.
     """
 
     @property
@@ -210,7 +211,7 @@ class Store(ABC):
 
     @abstractmethod
     def guests(self) -> Mapping[str, str]:
-        """Returns the path of every guest's configuration by VM id, in no particular order."""
+        """Returns an unordered mapping from each guest's VM id to the path of its configuration."""
 
     @abstractmethod
     async def transact(
@@ -223,8 +224,8 @@ class Store(ABC):
     ) -> int:
         """Apply all operations as one atomic change if every precondition holds.
 
-        Returns the store's new version when every member of the quorate partition has the change on disk.
-        ``who`` appears in the history. ``timeout`` is in seconds.
+        Waits until every member of the quorate partition has the change on disk, and returns the store's new
+        version. ``who`` is recorded in the history as the author. ``timeout`` is in seconds.
 
         Raises ``NoQuorum`` or ``Conflict`` if nothing was changed (a precondition failed, a VM id exists
         elsewhere, a path is missing or taken), and ``OutcomeUnknown`` if the change may have been applied.
@@ -251,7 +252,7 @@ class Store(ABC):
 
     @abstractmethod
     async def history(self, path: str, most: int = 100) -> tuple[Revision, ...]:
-        """Returns the changes of ``path`` that this node remembers, newest first, without contents.
+        """Returns the revisions of ``path`` in this node's history, newest first, without their contents.
 
         Raises ``KvorumError`` if they can't be read.
         """
@@ -267,7 +268,8 @@ class Store(ABC):
     async def adopt(self) -> None:
         """Declare the missing members lost and continue with this partition's history (``pvecm adopt``).
 
-        The membership shows when this has taken effect. Raises ``NoQuorum`` if pve-cluster is not running.
+        This returns before the store is writable; watch ``Membership.quorate`` for that. Raises ``NoQuorum``
+        if pve-cluster is not running.
         """
 
     @abstractmethod
@@ -275,7 +277,7 @@ class Store(ABC):
         """Acquire or renew the lease ``name`` for ``seconds`` (at most 60) from now.
 
         Returns the time at which the lease ends, in seconds of CLOCK_BOOTTIME. Check that clock before each
-        step that needs the lease, and renew the lease after a third of its time. ``owner`` identifies the
+        step that needs the lease, and renew the lease after a third of its duration. ``owner`` identifies the
         holder: it must be unique in the cluster, and new for each start of the holder. A lease has at most
         one owner at a time (see ``protocol.leases``).
 
@@ -292,7 +294,7 @@ class Store(ABC):
         """Returns the last known owner of a lease. The lease may have expired since."""
 
     async def write(self, path: str, data: bytes | str, *, who: str = "", digest: str | None = None) -> int:
-        """Replace one file. With ``digest``, only if its content still has that SHA-1.
+        """Replace one file. If ``digest`` is given, the current content must have that SHA-1.
 
         Raises like ``transact``.
         """

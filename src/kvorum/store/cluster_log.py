@@ -1,8 +1,8 @@
 """The cluster log: logins, and the start and end of tasks. Each node publishes its newest entries in memory.
 
-The entries have the format of ``/etc/pve/.clusterlog`` and ``GET /cluster/log``. A daemon that stops saves
-its entries to a file of the same format for its successor (``keep``). An upgrade also restarts pve-cluster,
-which loses everything that was published.
+The entries have the format of ``/etc/pve/.clusterlog`` and ``GET /cluster/log``. When a daemon stops, it
+saves its entries to a file of the same format (``keep``), and reads them back at its next start. The file is
+needed because an upgrade also restarts pve-cluster, which loses all published values.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ log = logging.getLogger(__name__)
 
 KEY = "clusterlog"
 MOST = 50
-"""The number of entries that a node publishes, and that the file shows."""
+"""The number of entries that a node publishes, and that ``/etc/pve/.clusterlog`` shows."""
 REPEAT_S = 20.0
 TTL_S = 60.0
 SETTLE_S = 0.1
@@ -128,7 +128,7 @@ def log_entries(store: Store, most: int) -> list[Entry]:
 
 
 def merged(published: Mapping[str, bytes], most: int = MOST) -> list[Entry]:
-    """Returns the newest entries from the published values of all nodes (by node name), newest first."""
+    """Merges the logs in ``published`` (node name to value); returns the newest entries, newest first."""
     entries = [entry for node, value in published.items() for entry in _decoded(node, value)]
     return sorted(entries, key=lambda entry: (entry.time, entry.uid, entry.node), reverse=True)[:most]
 

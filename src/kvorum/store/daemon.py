@@ -1,7 +1,7 @@
 """Runs the store as the daemon pve-cluster (``python -m kvorum.store.daemon``), or inside ``kvorum serve``.
 
-Without corosync.conf, the node is a group of its own and always quorate. With it, the node joins Corosync's
-group. The daemon reports READY to systemd when the socket answers and /etc/pve is mounted (unless
+Without corosync.conf, the node forms a group of one and is always quorate. With corosync.conf, the node joins
+Corosync's group. The daemon reports READY to systemd when the socket answers and /etc/pve is mounted (unless
 ``--no-fuse`` is given).
 """
 
@@ -48,9 +48,10 @@ async def running_store(
 ) -> AsyncIterator[ReplicaDriver]:
     """Run the store while the context is open: the replica, the socket and, with ``fuse``, the file system.
 
-    With ``corosync``, the node id comes from ``paths.corosync``/corosync.conf. ``inside`` is entered while
-    connecting to Corosync (for tests). Raises ``KvorumError`` if another store uses the database, or if
-    corosync.conf does not list this node.
+    If ``corosync`` is true, the store joins the cluster and reads its node id from corosync.conf. ``inside``
+    returns a context manager that is entered while connecting to Corosync; tests use it to enter a network
+    namespace. Raises ``KvorumError`` if another store uses the database, or if corosync.conf does not list
+    this node.
     """
     config = paths.corosync / "corosync.conf" if corosync else None
     async with AsyncExitStack() as stack:
@@ -172,7 +173,7 @@ async def _main(paths: Paths, node: str, fuse: bool) -> None:
 
 
 def _listed(paths: Paths, node: str) -> str:
-    """Returns this node's name in corosync.conf, also while the node is being renamed."""
+    """Returns this node's name in corosync.conf, even while the node is being renamed."""
     try:
         _, _, members = read_nodes((paths.corosync / "corosync.conf").read_text())
     except (OSError, ValueError):

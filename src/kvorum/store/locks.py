@@ -1,9 +1,9 @@
 """Lock directories under priv/lock. Creating one takes the lock, removing it releases the lock.
 
 A lock that was not renewed for ``LOCK_SECONDS`` has expired, and anyone may break it. Renewals are published
-in memory only, in the group's total order, so a held lock causes no writes to disk. Each node measures the
-time by its own clock from the moment it learns of the lock, or from its own start after a restart. So no node
-breaks a lock early.
+in memory only, in the group's total order, so a held lock causes no writes to disk. Each node measures a
+lock's age on its own clock, starting when it learns of the lock or its renewal. After a restart, the node
+starts counting from zero again. So no node breaks a lock early.
 """
 
 from __future__ import annotations
@@ -32,7 +32,8 @@ class _Held:
     until: float
     """The loop's time at which the lock expires."""
     holder: str = ""
-    """The node that took or renewed the lock; empty if this node was not running then."""
+    """The node that took or last renewed the lock; empty if unknown, for example after this node has
+    restarted."""
 
 
 class Locks:

@@ -50,7 +50,7 @@ def is_private(path: str) -> bool:
 def is_hidden(path: str, node: str) -> bool:
     """Returns whether pveproxy on ``node`` must not read ``path``.
 
-    This covers private paths and the TLS keys of other nodes. So a compromised front end can't impersonate
+    Private paths and the TLS keys of other nodes are hidden, so that a compromised pveproxy can't impersonate
     another node.
     """
     parts = path.split("/")

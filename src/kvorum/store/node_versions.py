@@ -28,7 +28,7 @@ REPORT_S = 10.0
 
 
 def node_versions(store: Store) -> NodeVersions:
-    """Returns each node's version and features: as published, or else from its saved version.json."""
+    """Returns each node's published version and features, falling back to its saved version.json."""
     published = _published(store)
     return NodeVersions(
         tuple(
@@ -39,7 +39,10 @@ def node_versions(store: Store) -> NodeVersions:
 
 
 async def need_feature(store: Store, feature: Feature) -> None:
-    """Raise ``KvorumError`` if a node lacks a feature. Waits for online nodes whose version is unknown."""
+    """Raise ``KvorumError`` if a node lacks a feature.
+
+    If an online node has not published its version yet, wait up to ``REPORT_S`` seconds for it first.
+    """
     loop = asyncio.get_running_loop()
     until = loop.time() + REPORT_S
     while older := (versions := node_versions(store)).wanting(feature):
@@ -49,7 +52,10 @@ async def need_feature(store: Store, feature: Feature) -> None:
 
 
 async def keep_notes(store: Store) -> None:
-    """Update each node's version.json if this node is the ``keeper``. Raises like ``Store.transact``."""
+    """Update the version.json of each online node, if this node is responsible for that (``keeper``).
+
+    Raises like ``Store.transact``, except that a conflict is ignored.
+    """
     membership, published = store.membership, _published(store)
     if membership.cluster is None or not membership.quorate or keeper(published) != store.node:
         return
@@ -72,7 +78,10 @@ async def keep_notes(store: Store) -> None:
 
 
 def _published(store: Store) -> dict[str, Advertised]:
-    """Returns what the online nodes have published. For this node, the running code is authoritative."""
+    """Returns a mapping from each online node's name to its published version and features.
+
+    This node's entry comes from the running code instead.
+    """
     records = store.published(RECORD)
     told = {
         member.name: one

@@ -27,7 +27,7 @@ class PublishedValues:
         self._values[node, key] = _Value(value, self._loop.time() + ttl, self.version(node, key) + 1)
 
     def current(self) -> Mapping[tuple[str, str], tuple[bytes, float]]:
-        """Returns the values with the seconds until they expire."""
+        """Returns a mapping from (node, key) to (value, seconds until it expires), without expired values."""
         now = self._loop.time()
         for name in [name for name, kept in self._values.items() if kept.until <= now]:
             del self._values[name]
@@ -39,5 +39,5 @@ class PublishedValues:
         return kept.version if kept else 0
 
     def forget_others(self, nodes: Container[str]) -> None:
-        """Drop the values that were published by any other node than these."""
+        """Drop the values of all nodes that are not in ``nodes``."""
         self._values = {name: kept for name, kept in self._values.items() if name[0] in nodes}

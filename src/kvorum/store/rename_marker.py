@@ -1,7 +1,7 @@
 """A marker for a node that is being renamed.
 
-After a power failure, the host name and corosync.conf may have different names for the node. A marker beside
-the database lists both names, and the store uses the one that is in corosync.conf.
+If a power failure interrupts the rename, the host name may differ from the node's name in corosync.conf. A
+marker beside the database lists both names, and the store uses the one that is in corosync.conf.
 """
 
 from __future__ import annotations
@@ -18,7 +18,10 @@ def naming_text(old: str, new: str) -> str:
 
 
 def listed_name(node: str, listed: Collection[str], marker: Path) -> str:
-    """Returns ``node``, or its other name from the marker if only that one is in ``listed``."""
+    """Returns the name under which corosync.conf lists this node; ``listed`` contains all names there.
+
+    The result is ``node``, unless only the node's other name from the marker file is listed.
+    """
     if node in listed:
         return node
     try:

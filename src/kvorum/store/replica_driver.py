@@ -68,7 +68,8 @@ CLOCK_SECONDS = 0.5
 """Seconds between two ``Clock`` events."""
 
 OVERDUE_SECONDS = 0.05
-"""The shortest time after which a waiting request is repeated, since a datagram may be lost."""
+"""How long a request waits before its messages are first repeated, in seconds. A datagram may have been
+lost."""
 
 Heard = Changed | StatusChanged | Published | LeaseTaken | DiskSynced
 """The events for listeners. ``DiskSynced`` means that the previous changes are on this node's disk."""
@@ -161,8 +162,8 @@ class ReplicaDriver:
     async def run(self) -> None:
         """Be a member of the group until cancelled. Then leave, write what is queued, and close.
 
-        Listeners are not told that this node leaves. They keep the last status until the next store starts,
-        and changes wait for that start.
+        Listeners are not told that this node leaves. So clients keep the last status until the store has
+        restarted, and their writes wait for the restart instead of failing.
         """
         ticking = self._loop.create_task(self._tick())
         try:
@@ -271,7 +272,7 @@ class ReplicaDriver:
         self._carry_out(effects, before)
 
     def _carry_out(self, effects: Sequence[Effect], before: frozenset[int]) -> None:
-        """Carry out the other effects. ``before`` are the previous members."""
+        """Carry out all effects except datagrams and disk writes. ``before`` lists the previous members."""
         for effect in effects:
             match effect:  # as in the replica's ``step``, the frequent cases come first
                 case Persist() | SendDatagram():

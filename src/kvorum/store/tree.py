@@ -83,7 +83,7 @@ class Tree:
         return self._guests.get(vmid)
 
     def guests(self) -> dict[str, str]:
-        """Returns the path of every guest's configuration by VM id."""
+        """Returns a mapping from each guest's VM id to the path of its configuration."""
         return dict(self._guests)
 
     def apply(
@@ -110,13 +110,13 @@ class Tree:
         return tuple([self.change(version, path) for path in before]), tuple(before.values())
 
     def change(self, version: int, path: str) -> Change:
-        """Returns the current content of ``path`` as a change of ``version``."""
+        """Returns a ``Change`` with this ``version`` that describes the current state of ``path``."""
         return Change(version, path, self._files.get(path), path in self._directories)
 
     def patch(self, deleted: Iterable[str], directories: Iterable[str], files: Iterable[File]) -> None:
         """Adopt entries of another replica (or of the disk) without checking them.
 
-        ``deleted`` has the removed paths, in any order. Missing parents of new entries are created.
+        ``deleted`` lists the removed paths, in any order. Missing parents of new entries are created.
         """
         for path in sorted(deleted, key=len, reverse=True):
             if path in self._directories:

@@ -1,4 +1,4 @@
-"""Moves records from the journal into the database, in a thread and with many records in one transaction."""
+"""Moves records from the journal into the database. A thread commits them in batches."""
 
 from __future__ import annotations
 
@@ -23,12 +23,13 @@ from kvorum.store.protocol import Record
 log = logging.getLogger(__name__)
 
 PAUSE_SECONDS = 0.2
-"""Seconds to wait for further records before the thread is woken, which costs more than storing a record."""
+"""How long to wait for more records before waking the thread, in seconds. Records are batched because waking
+the thread costs more than storing a record."""
 BATCH = 256
 """The number of gathered records at which the thread is woken without further waiting."""
 REST_SECONDS = 2.0
-"""Seconds after a batch at which free memory is returned to the kernel. Large records leave unused pages
-behind."""
+"""The delay between a batch and returning free memory to the kernel, in seconds. Large records leave unused
+pages behind."""
 RETRY_SECONDS = 1.0
 _LOCKED = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED)
 _UNKNOWN_AFTER = (sqlite3.SQLITE_IOERR_FSYNC, sqlite3.SQLITE_IOERR_DIR_FSYNC)
@@ -58,10 +59,10 @@ class Checkpointer:
     ) -> None:
         """Open the database and start the thread.
 
-        ``taken`` gets the sequence and the serial of the last record that the database has on disk. It is
-        called at least once at the start, after the records of the previous journal were moved. ``failed``
-        gets an error message when the thread ends with an error. ``refused`` gets one when the disk
-        temporarily refuses writes.
+        - ``taken(sequence, serial)`` reports the last record that the database has on disk. It is first
+          called at the start, after the records of the previous journal were moved.
+        - ``failed(message)`` reports that the thread has stopped with an error.
+        - ``refused(message)`` reports that the disk temporarily refuses writes.
         """
         self._path = path
         self._taken, self._failed, self._refused = taken, failed, refused
@@ -81,7 +82,8 @@ class Checkpointer:
     def _open(self) -> tuple[Database | None, int, int]:
         """Returns the database, the new journal's generation (``life``), and the last valid sequence.
 
-        The database is ``None`` while its disk refuses writes. The other values then come from a copy.
+        The database is ``None`` while its disk refuses writes. The other two values are then read from a
+        temporary copy of the database.
         """
         try:
             database = Database(self._path)
@@ -177,7 +179,7 @@ class Checkpointer:
     def _commit(self, entries: Batch | None) -> bool:
         """Commit the entries, retrying until it succeeds; returns ``False`` if the store is closed first.
 
-        ``None`` stands for the entries in the previous journal that the database lacks.
+        If ``entries`` is ``None``, commit the records of the previous journal that the database lacks.
         """
         told = False
         while True:
@@ -211,7 +213,7 @@ class Checkpointer:
                 log.warning("not enough space for a journal next to '%s': %s", self._path, error)
 
     def _sentence(self, error: OSError | sqlite3.OperationalError) -> str:
-        """Returns the message for an error that an administrator can fix without a restart, else ""."""
+        """Returns an error message if an administrator can fix the error without a restart, else ""."""
         if isinstance(error, sqlite3.OperationalError):
             if error.sqlite_errorcode & 0xFF in _LOCKED:
                 return f"another program keeps the store's database '{self._path}' locked"

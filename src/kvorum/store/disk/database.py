@@ -1,7 +1,8 @@
 """The store's database: tree, history and newest view in one SQLite file, with a journal in front of it.
 
-A record is durable as soon as the journal has it. The database stores records later, many at once, and
-remembers the sequence of the last one. ``load`` combines both. A damaged database is set aside as a whole.
+A record is durable as soon as the journal has it. The database stores records later, in batches, and
+remembers the sequence number of the last one. ``load`` reads the database and replays the journal on top of
+it. A damaged database is renamed, not repaired.
 
 The format may only be extended with new tables and keys. The meaning of existing ones never changes.
 """
@@ -197,7 +198,7 @@ class Database:
         self.waiting = _with_before(self._connection, _waiting(path, meta))
         """The records of the previous journal that this database lacks."""
         self.sequence = self.waiting[-1][0] if self.waiting else int(meta.get("sequence", 0))
-        """The sequence of the last valid record."""
+        """The sequence number of the last valid record in the previous journal or the database."""
         self._pruning = Pruning(self._connection)
 
     def close(self) -> None:
@@ -205,7 +206,7 @@ class Database:
         self._connection.close()
 
     def commit(self, entries: Sequence[Entry]) -> None:
-        """Store records in order, all or none. An empty list only records the new journal's generation."""
+        """Store records in one transaction. With no records, only the journal's generation is stored."""
         connection = self._connection
         connection.execute("BEGIN IMMEDIATE")
         try:

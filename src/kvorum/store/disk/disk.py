@@ -3,10 +3,10 @@
 Invariant: after ``synced(serial)``, everything up to that record survives a power failure.
 
 - Records that arrive during a sync of the journal share the next sync.
-- A thread moves records into SQLite when no more have come for a moment, many in one transaction. An idle
-  store writes nothing.
-- Records that don't fit into the journal go to SQLite alone, and so does everything while there is no journal
-  (on a full disk). They are reported as synced when SQLite has them.
+- When writes pause briefly, a thread moves the records into SQLite, many in one transaction. An idle store
+  writes nothing.
+- Records that don't fit into the journal go straight to SQLite. All records do so while there is no journal,
+  as on a full disk. Such records are reported as synced when SQLite has them.
 """
 
 from __future__ import annotations
@@ -39,9 +39,10 @@ class Disk:
     ) -> None:
         """Open the database at ``path`` for writing. ``database.load`` must have read it first.
 
-        ``failed`` gets an error message when the disk is broken. Nothing is written or reported as synced
-        from then on. ``refused`` gets one when the disk is full or another program locks the file. Writing is
-        then retried once a second, and ``synced`` reports success.
+        - ``synced(serial)`` reports that all records up to ``serial`` are on disk.
+        - ``failed(message)`` reports a broken disk. From then on, nothing is written or reported as synced.
+        - ``refused(message)`` reports that the disk is full or that another program has locked the database.
+          The write is retried every second, and ``synced`` is called when it succeeds.
         """
         self._path = path
         self._tell_synced, self._tell_failed, self._tell_refused = synced, failed, refused
@@ -52,16 +53,17 @@ class Disk:
         self._flushing = False
         self._sequence = self._checkpointer.sequence
         self._appended = self._flushed = (self._sequence, 0)
-        """(sequence, serial) of the last record in the journal, and of the last one that is synced there."""
+        """The (sequence, serial) of the last record that was appended to the journal, and of the last record
+        that was synced in the journal."""
         self._direct = max(1, self._sequence)
         """The sequence of the last record that bypassed the journal, or 0 once the database has stored it. At
-        the start, the records of the previous journal count as such records."""
+        the start, the records of the previous journal are treated as if they had bypassed the journal."""
         self._promised = 0
         self._refusing = False
         self._broken = False
 
     def write(self, record: Record) -> None:
-        """Add a record. After ``flush``, ``synced`` reports when it is on disk."""
+        """Write a record. Call ``flush`` afterwards; the ``synced`` callback reports when it is on disk."""
         self._sequence += 1
         here = (self._sequence, record.serial)
         if self._journal is not None and not self._direct and self._append(self._journal, record):
@@ -72,7 +74,7 @@ class Disk:
             self._checkpointer.put(self._sequence, record, at_once=True)
 
     def flush(self) -> None:
-        """Sync everything that was written, as soon as the current sync has ended."""
+        """Start to sync the journal. If a sync is already running, the next one starts when it ends."""
         if self._journal is not None and not self._flushing and self._flushed[0] < self._appended[0]:
             self._flushing, upto = True, self._appended
             self._flusher.start(self._journal.descriptor, lambda error: self._ended(upto, error))

@@ -28,7 +28,7 @@ class Flusher(ABC):
 
     @abstractmethod
     def close(self) -> None:
-        """Stop calling callbacks. A sync that hangs is left to the kernel."""
+        """Stop calling callbacks. This does not wait for a sync that is still running."""
 
 
 class ThreadFlusher(Flusher):

@@ -16,14 +16,14 @@ PASSING = {
     errno.EDQUOT: "its disk quota is used up; free some space",
     errno.EROFS: "its file system is read-only; see 'dmesg' for disk errors, then mount it writable",
 }
-"""The temporary write errors, each with advice for the administrator. A failed sync is not temporary:
-afterwards, it is unknown what is on the disk."""
+"""Maps the errno of each temporary write error to advice for the administrator. A failed sync does not count
+as temporary, because the content of the disk is unknown afterwards."""
 _COPY_ON_WRITE = {0x9123683E: "btrfs", 0xCA451A4E: "bcachefs"}
 _PROBE_BYTES = 64 * 1024
 
 
 def refusal(folder: Path) -> OSError | None:
-    """Returns the error if ``folder`` can't be written now for one of the reasons in ``PASSING``."""
+    """Tries to write a file in ``folder``. Returns the error if it is one of ``PASSING``, else ``None``."""
     try:
         with tempfile.TemporaryFile(dir=folder, buffering=0) as probe:
             left = _PROBE_BYTES
@@ -48,7 +48,10 @@ def copies_on_write(folder: Path) -> bool:
 
 @contextlib.contextmanager
 def copied(path: Path) -> Iterator[Path]:
-    """Copies a database that can't be opened in place, with its journals, to tmpfs; yields the new path."""
+    """Copies a database and its journals to tmpfs, and yields the path of the copy.
+
+    This is for a database that can't be opened in place, because its disk is full or read-only.
+    """
     memory = Path("/dev/shm")  # noqa: S108
     with tempfile.TemporaryDirectory(dir=memory if os.access(memory, os.W_OK) else None) as folder:
         for file in path.parent.glob(f"{path.name}*"):

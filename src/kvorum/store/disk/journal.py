@@ -1,15 +1,19 @@
-"""The store's journal: records that are on disk before SQLite has them, in one file with two halves.
+"""The store's journal, a file with two halves that keeps records on disk until SQLite has them.
 
 Invariant: what was appended and synced can be read back, complete and in order, until ``applied`` reports
 that the database has it. Each record begins at a block of its own, so appending never rewrites synced data.
 The file has its full size from the start. So a sync writes only data, and a full disk can't stop it, unless
 the file system copies on write.
 
-The header of a record has: magic, life, sequence, the last synced sequence at the time of writing, length,
-and the CRC-32 of the whole record. Each start of the store begins a new generation of the journal (a "life").
-The database stores its number, and records of older lives are ignored. Sequences have no gaps. If one is
-missing although a later record says that it was synced, the journal is damaged. An incomplete record at the
-end that was never synced is dropped. A new format needs a new magic.
+A record's header contains the magic, the generation, the sequence number, the last sequence number that was
+synced when the record was written, the length, and the CRC-32 of the whole record. A new format needs a new
+magic.
+
+Each start of the store begins a new generation of the journal (``life`` in the code). The database stores the
+current generation, and records of older generations are ignored.
+
+Sequence numbers have no gaps. If a record is missing although a later record says that it was synced, the
+journal is damaged. An incomplete record at the end that was never synced is dropped.
 """
 
 from __future__ import annotations
@@ -37,9 +41,10 @@ class Journal:
     """Appends records. Not thread-safe. ``append`` only writes to the page cache, so it does not block."""
 
     def __init__(self, path: Path, life: int) -> None:
-        """Open the file that ``allocate`` has made, as an empty journal for this ``life``.
+        """Open the file that ``allocate`` has created, as an empty journal of the generation ``life``.
 
-        Raises ``FileNotFoundError`` if it does not exist with its full size, and ``OSError``.
+        Raises ``FileNotFoundError`` if the file is missing or lacks its full size, and ``OSError`` for other
+        failures.
         """
         self.life = life
         self.descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
@@ -55,8 +60,8 @@ class Journal:
     def append(self, sequence: int, synced: int, data: bytes) -> bool:
         """Append a record for the next sync; returns ``False`` if there is no room for it now.
 
-        ``synced`` is the last sequence that was synced before. Raises ``OSError``; the journal remains
-        usable.
+        ``synced`` is the sequence number of the last record that is already synced. Raises ``OSError`` if the
+        write fails; the journal remains usable afterwards.
         """
         head = _HEAD.pack(_MAGIC, self.life, sequence, synced, len(data))
         record = b"".join((head, _CRC.pack(zlib.crc32(data, zlib.crc32(head))), data))
@@ -92,7 +97,8 @@ class Journal:
 def allocate(path: Path) -> None:
     """Extend the file to its full size with zeros: writing into a hole would need free space and metadata.
 
-    Blocks on the disk. Raises ``OSError`` if there is not enough space, and then frees what it took.
+    Blocks on the disk. Raises ``OSError`` if there is not enough space, after freeing the space that it has
+    allocated.
     """
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
@@ -108,9 +114,10 @@ def allocate(path: Path) -> None:
 
 
 def read(path: Path, life: int, applied: int) -> list[tuple[int, bytes]]:
-    """Returns the records of ``life`` after ``applied``, in order; empty if there is no journal.
+    """Returns (sequence, data) for each record of generation ``life`` after ``applied``, in order.
 
-    Raises ``DamagedJournal`` if a synced record is missing, and ``OSError``.
+    Returns an empty list if there is no journal. Raises ``DamagedJournal`` if a synced record is missing, and
+    ``OSError`` if the file can't be read.
     """
     try:
         content = path.read_bytes()
@@ -129,7 +136,7 @@ def read(path: Path, life: int, applied: int) -> list[tuple[int, bytes]]:
 
 
 def _records(content: bytes, life: int) -> Iterator[tuple[int, int, bytes]]:
-    """Yields every complete record of generation ``life``, from both halves of the file.
+    """Yields (sequence, synced, data) for each intact record of generation ``life``, from both halves.
 
     This includes records that the database already has; their sequences are lower.
     """

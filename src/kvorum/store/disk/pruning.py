@@ -1,7 +1,7 @@
 """Deletes old revisions from the history, and limits its size per file and in total.
 
-Every commit of the database calls this, so it must be cheap. It keeps the counts in memory, deletes the rows
-with the lowest ids first, and checks a file only after rows were added for it.
+Pruning runs at every commit of the database, so it must be cheap. It keeps the counts in memory, deletes the
+rows with the lowest ids first, and checks a file only after rows were added for that file.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ HISTORY_DAYS = 7
 HISTORY_OF_A_FILE = 100
 """The number of revisions kept per file, so that a file that changes often does not displace the others."""
 _MORE_OF_A_FILE = 25
-"""The number of new revisions of a file after which its limit is checked."""
+"""A file's limit is checked each time the file has gained this many revisions."""
 HISTORY_ROWS = 20_000
 HISTORY_BYTES = 64 << 20
 _AT_ONCE = 256
@@ -23,12 +23,12 @@ _OLD_EVERY = 3600.0
 
 
 class Pruning:
-    """The limits for the history of one database. Every method may raise ``sqlite3.Error``."""
+    """Enforces the limits on one database's history. Every method may raise ``sqlite3.Error``."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
         self._added: Counter[str] = Counter()
-        """Path to the number of rows that were added since the last check."""
+        """Maps each path to the number of rows that were added for it since its last check."""
         self._grown: set[str] = set()
         """The paths that are due for a check."""
         self._looked_at = 0.0
@@ -43,7 +43,7 @@ class Pruning:
         self.prune()
 
     def count(self) -> None:
-        """Count all rows: at the start, and after a commit that was rolled back."""
+        """Recount the history's rows and bytes. This is needed at the start and after a rollback."""
         counted = "SELECT count(*), coalesce(sum(length(before)), 0) FROM history"
         self._rows, self._bytes = self._connection.execute(counted).fetchone()
 

@@ -17,7 +17,9 @@ MOST = 1000
 
 
 def read_history(database: Path, path: str, number: int = 0, most: int = 100) -> tuple[Revision, ...]:
-    """Returns up to ``most`` revisions of ``path``, newest first, or only revision ``number`` with content.
+    """Returns up to ``most`` revisions of ``path``, newest first and without their contents.
+
+    If ``number`` is given, returns only that revision, including its content.
 
     Blocks on the disk, so don't call it in the event loop. Raises ``KvorumError`` if the database can't be
     read.

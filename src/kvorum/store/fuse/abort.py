@@ -1,9 +1,9 @@
 """Aborts the requests to /etc/pve when the store's daemon is killed: ``python -I -S abort.py PLACE``.
 
-Without this, a killed daemon may never end. One of its threads sends cache invalidations to the kernel, and
-the kernel may block that thread until a request on the same directory is answered. If the daemon is killed
-just then, the thread waits for the request, and the request waits for the daemon: the kernel aborts requests
-only after the daemon has ended.
+Without this helper process, a killed daemon might never exit. One of the daemon's threads sends cache
+invalidations to the kernel, and the kernel may block that thread until a request on the same directory is
+answered. If the daemon is killed at that moment, there is a deadlock: the daemon can't exit until the request
+ends, and the kernel aborts the request only after the daemon has exited.
 
 So this separate process waits for the daemon to die. When the thread that started the process ends, the
 kernel sends the process SIGTERM (PR_SET_PDEATHSIG), and the process aborts all requests. A line on standard
@@ -21,7 +21,7 @@ from types import FrameType
 
 _PR_SET_PDEATHSIG = 1
 _MNT_FORCE = 1
-"""umount2(2): abort the current requests, whether or not the file system can be unmounted then."""
+"""The flag of umount2(2) that aborts the pending requests, even if the unmount itself then fails."""
 
 
 def end_requests(place: str) -> None:

@@ -19,8 +19,8 @@ from kvorum.store.replica_driver import ReplicaDriver
 BLOCK = 4096
 _CACHE_SECONDS = 3600.0
 _KEPT_MAX = 8192
-"""The maximum number of cached entries. A directory listing needs all its entries, and a change replaces only
-the entry of the changed file."""
+"""The maximum number of cached entries. The cache speeds up directory listings: a listing needs the entries
+of all files, but a change invalidates only one entry."""
 
 
 class Attributes:
@@ -37,7 +37,7 @@ class Attributes:
         changing: dict[int, Handle],
         quorate: bool,
     ) -> None:
-        """``changing`` maps an inode to the handle that has changes to commit."""
+        """``changing`` maps each inode with uncommitted changes to the handle that holds those changes."""
         self._driver = driver
         self._tree = driver.tree
         self._virtual = virtual
@@ -63,7 +63,7 @@ class Attributes:
         self._kept.clear()
 
     def of(self, path: str) -> EntryAttributes:
-        """Returns the entry at ``path``. Raises ``FUSEError`` (ENOENT) if it does not exist."""
+        """Returns the attributes of ``path``. Raises ``FUSEError`` (ENOENT) if the path does not exist."""
         file, inode = self._tree.read(path), self._inodes.known(path)
         keepable = file is not None or self._tree.is_directory(path)
         if not keepable or inode is None or inode in self._changing:
@@ -81,7 +81,9 @@ class Attributes:
     def listed(
         self, prefix: str, names: Iterable[str]
     ) -> Iterator[tuple[FileNameT, File | None, EntryAttributes | None]]:
-        """Yields the name, file and entry for each name in a directory; ``None`` for entries that are gone.
+        """Yields (encoded name, file, attributes) for each name in a directory.
+
+        For a name that no longer exists, the file and the attributes are ``None``.
 
         This is equivalent to calling ``of`` for each name. The cache look-up is inlined, because with
         thousands of names the calls would take a third of the listing's time.
@@ -135,7 +137,7 @@ class Attributes:
         return self._finished(entry, self._inodes.number(path), when)
 
     def of_removed(self, inode: int, file: File) -> EntryAttributes:
-        """Returns the entry of a deleted file that is still open; ``file`` is its last content."""
+        """Returns the attributes of a deleted file that is still open; ``file`` is its last content."""
         entry = EntryAttributes()
         entry.st_uid, entry.st_gid, entry.st_blksize, entry.st_nlink = 0, self.gid, BLOCK, 0
         entry.entry_timeout = entry.attr_timeout = 0

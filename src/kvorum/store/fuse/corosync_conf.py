@@ -1,8 +1,8 @@
 """Validates a hand-edited corosync.conf before it is distributed. If it is invalid, close(2) fails.
 
-The file system calls this before it passes a change to the group. A refused version has no effect. The reason
-goes to the journal and is published to all nodes as ``REFUSED`` (for ``.members``, the web page and the
-cluster log).
+The file system runs this check before it sends a change to the other nodes. A refused version has no effect.
+The reason is logged, and published to all nodes under the key ``REFUSED``, so that ``.members``, the web
+interface and the cluster log can show it.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ log = logging.getLogger(__name__)
 
 PATH = "corosync.conf"
 REFUSED = "corosync-conf-refused"
-"""The published key for the version that a node refused last. It is cleared when a later
-version is in force."""
+"""The key under which a node publishes why it last refused a corosync.conf. The value is cleared when a later
+version takes effect."""
 REFUSED_SECONDS = 3600.0
 RUNNING = "corosync-config-version"
-"""The published key for the configuration version that a node's corosync runs."""
+"""The key under which each node publishes the ``config_version`` that its Corosync is running."""
 
 
 class Refused(Conflict):
@@ -49,7 +49,10 @@ class Judge:
         """The newest known ``config_version`` at the time when this node published a refusal."""
 
     def heard(self, published: Published) -> None:
-        """Clear this node's refusal when its corosync runs a later version, whoever made it."""
+        """Handle a published value: clear this node's ``REFUSED`` once its Corosync runs a newer version.
+
+        It does not matter which node wrote that version.
+        """
         if published.node != self._driver.node:
             return
         if published.key == REFUSED and published.value:
@@ -89,9 +92,9 @@ class Judge:
     def _errors(self, text: str) -> tuple[str, ...]:
         """Returns the errors in ``text``, compared with the newest known configuration.
 
-        That is the store's file or the one in /etc/corosync, because an editor may have moved the store's
-        file away. While the store has a file, the one in /etc/corosync counts only if corosync runs its
-        version.
+        The newest configuration is either the store's file or the copy in /etc/corosync. The copy is needed
+        because an editor may have moved the store's file away. While the store has its file, the copy counts
+        only if Corosync is running the copy's version.
         """
         old = self._newest()
         if old is None or text == old.text:
@@ -134,7 +137,8 @@ def number(value: bytes | None) -> int:
 async def _read_by_corosync(text: str) -> tuple[str, ...]:
     """Returns the errors that corosync itself finds in ``text``.
 
-    The check runs in a task, because its timeout needs one and FUSE handlers don't run in tasks.
+    The check runs in a task, because ``asyncio.timeout`` only works in a task, and FUSE handlers run outside
+    of tasks.
     """
     said = await asyncio.ensure_future(own_check(text))
     return (said,) if said else ()

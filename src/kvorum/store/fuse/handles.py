@@ -1,12 +1,12 @@
 """Open files: what was written through each handle, and when it becomes the file's new content.
 
-A handle has changes to commit after a write, a truncation through it, O_TRUNC at open, or the creation of the
-file.
+A handle has uncommitted changes if it has created, written or truncated the file, or was opened with O_TRUNC.
 
-- ``flush`` (close(2), also of a duplicate) commits only what was written. It does not commit O_TRUNC alone,
-  because a shell opens the file with O_TRUNC and closes a duplicate descriptor before it writes.
-- ``release`` commits the rest. It does not retry what a close failed to commit: the program got the error,
-  and others may have written since.
+- ``flush`` runs at every close(2), even that of a duplicated descriptor, and commits only if data was
+  written. It does not commit O_TRUNC alone, because a shell opens the file with O_TRUNC and closes a
+  duplicate descriptor before it writes.
+- ``release`` runs after the last close and commits any remaining changes. It does not retry a commit that
+  failed in ``flush``: the program has received that error, and others may have written the file since.
 """
 
 from __future__ import annotations
@@ -25,7 +25,8 @@ class Handle:
     fixed: bool = False
     """Whether this is a virtual file, which is read from ``content``."""
     who: str = ""
-    """The process that opened the file for writing, for the history; empty if it only reads."""
+    """The process that opened the file for writing, as the history will show it; empty for a read-only
+    handle."""
     buffer: bytearray | None = None
     """The content as this handle sees it, once it differs from the file."""
     written: bool = False
@@ -33,11 +34,11 @@ class Handle:
     pending: bool = False
     """Whether the file was created, or opened with O_TRUNC, and nothing was committed since."""
     failed: bool = False
-    """Whether a close reported that the buffer was not stored, and nothing was written since."""
+    """Whether the commit at the last close(2) failed, and nothing has been written since."""
     mtime: float | None = None
     """A modification time that was set through the handle while it has changes to commit."""
     committing: bool = False
-    """Whether a commit is in progress. What is written now needs another one."""
+    """Whether a commit is in progress. Data that is written in the meantime needs another commit."""
     alone: bool = False
     """Whether the file was created or truncated by a write-only open, and no other handle has it open. The
     kernel then has its whole content."""
@@ -57,7 +58,11 @@ class Handle:
         return self.buffer if self.dirty or self.committing else None
 
     def known_to_kernel(self, data: bytes) -> bool:
-        """Returns whether the kernel's cache is still valid: no attributes, and no content but ``data``."""
+        """Returns whether the kernel needs no invalidation when the file's content becomes ``data``.
+
+        That is the case if this handle alone wrote exactly ``data``, and the kernel has not cached the file's
+        attributes since.
+        """
         return self.alone and not self.shown and (self.buffer or b"") == data
 
     def write(self, offset: int, data: bytes, base: bytes) -> None:
@@ -97,7 +102,7 @@ class Handles:
     def __init__(self) -> None:
         self.by_number: dict[int, Handle] = {}
         self.changing: dict[int, Handle] = {}
-        """Inode to the handle that wrote to it last and has not committed."""
+        """Maps each inode with uncommitted changes to the handle that last wrote to it."""
         self._last = 1
 
     def add(self, handle: Handle) -> int:

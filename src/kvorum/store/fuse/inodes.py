@@ -30,15 +30,15 @@ class Inodes:
         return number
 
     def known(self, path: str) -> int | None:
-        """Returns the number of a path if the kernel may know it."""
+        """Returns the inode number of a path, or ``None`` if the kernel can't know the path."""
         return self._numbers.get(path)
 
     def path(self, number: int) -> str | None:
-        """Returns the path of a number, or ``None`` if it was removed or replaced."""
+        """Returns the path of an inode, or ``None`` if its file was removed or replaced."""
         return self._paths.get(number)
 
     def existing(self, number: int) -> str:
-        """Returns the path of a number. Raises ESTALE if it was removed or replaced."""
+        """Returns the path of an inode. Raises ESTALE if its file was removed or replaced."""
         path = self._paths.get(number)
         if path is None:
             raise FUSEError(errno.ESTALE)
@@ -50,7 +50,7 @@ class Inodes:
 
     @property
     def by_path(self) -> Mapping[str, int]:
-        """Path to inode number, for all paths that the kernel may know. Callers must not change it."""
+        """Maps each path that the kernel may know to its inode number. Callers must not change it."""
         return self._numbers
 
     def looked_up(self, *numbers: int) -> None:

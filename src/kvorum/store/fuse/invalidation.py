@@ -20,11 +20,12 @@ QUEUE_MAX = 300_000
 STALL_SECONDS = 5.0
 """The longest time that the kernel may take for one notification, in seconds."""
 _LOOKS = 5
-"""The number of checks per ``STALL_SECONDS``. A notification counts as stalled only if all of them find it
-unfinished. So a paused machine, which runs only one check when it resumes, causes no false alarm."""
+"""The number of checks per ``STALL_SECONDS``. A notification counts as stalled only if it is still unfinished
+at all of these checks. Counting checks instead of time avoids a false alarm after the machine was paused,
+because only one check runs when it resumes."""
 WAIT_SECONDS = 0.25
-"""The longest time that ``when_told`` waits, in seconds. It matters when the node is too busy to run the
-thread."""
+"""The longest time that ``when_told`` waits, in seconds. The limit is reached when the node is too busy to
+run the notification thread."""
 
 
 class Invalidation:
@@ -42,12 +43,12 @@ class Invalidation:
         """The start time of the notification that is in progress."""
         self._given_up = False
         self._put = self._taken = 0
-        """The numbers of notifications that were queued, and that the kernel has taken."""
+        """How many notifications have been queued, and how many of them the kernel has processed."""
         self._awaited = 0
         """The value that ``_taken`` must reach before ``when_told`` calls back."""
         self._unawaited = 0
-        """The position of the last notification that must not be waited for. Notifications that are queued
-        before ``_taken`` reaches it are not waited for either."""
+        """The position of the last notification that ``when_told`` must not wait for. Until the kernel has
+        processed that notification, ``when_told`` does not wait for the ones queued behind it either."""
         self._waiting: list[tuple[int, Callable[[], None]]] = []
         self._wake_at: int | None = None
         """The number of taken notifications at which the thread wakes the event loop."""
@@ -58,7 +59,8 @@ class Invalidation:
     def put(self, notify: Callable[[], None], awaited: bool = True) -> None:
         """Queue a notification. Never blocks.
 
-        ``when_told`` waits for it if ``awaited`` is true, unless it is queued behind one that is not awaited.
+        If ``awaited`` is true, ``when_told`` waits for this notification, unless an earlier notification that
+        must not be awaited is still in the queue.
         """
         if self._queue.qsize() < QUEUE_MAX:
             self._put += 1
@@ -75,7 +77,7 @@ class Invalidation:
     def when_told(self, then: Callable[[], None]) -> None:
         """Call ``then`` when the kernel has taken all awaited notifications, or after ``WAIT_SECONDS``.
 
-        The callbacks are called in the order of these calls.
+        The callbacks run in the order in which they were registered.
         """
         if not self._waiting and self._taken >= self._awaited:
             then()

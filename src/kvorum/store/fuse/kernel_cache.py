@@ -1,7 +1,7 @@
 """Tracks what the kernel may have cached of the file system, and tells it what has changed.
 
 The kernel caches names, attributes and contents. A change from another node needs a notification. A change
-from a program on this node needs none where the kernel itself removes the name or writes the content.
+through this mount needs no notification if the kernel has itself removed the name or written the content.
 """
 
 from __future__ import annotations
@@ -40,7 +40,8 @@ class KernelCache:
         self._changing: Counter[str] = Counter()
         """The paths that are being changed through this file system."""
         self._locked: Counter[str] = Counter()
-        """The directories that the kernel locks for requests which wait for other nodes."""
+        """The directories that the kernel has locked for a request that is still waiting for the other
+        nodes."""
         self._removing: dict[str, bool] = {}
         """Maps each path that a pending request is removing to whether a notification for it was skipped."""
         self._invalidation = Invalidation(stalled)
@@ -59,7 +60,7 @@ class KernelCache:
             self.shown[inode] = file
 
     def forget(self, inode: int, count: int) -> None:
-        """Subtract ``count`` lookups of the kernel."""
+        """Decrease the inode's lookup count by ``count``, and drop its saved contents when that reaches 0."""
         if self._inodes.forget(inode, count):
             self.removed.pop(inode, None)
             self.shown.pop(inode, None)
@@ -109,7 +110,7 @@ class KernelCache:
             self._removing.pop(path, None)
 
     def changed(self, change: Change) -> None:
-        """Tell the kernel of a change that was applied, unless it knows already."""
+        """Invalidate the kernel's cache for an applied change, unless the cache is already up to date."""
         inode = self._inodes.known(change.path)
         if inode is None:
             return
@@ -125,10 +126,10 @@ class KernelCache:
     def _replaced(self, inode: int, change: Change) -> bool:
         """Give the changed path a new inode if necessary; returns whether it did.
 
-        That is necessary when the content changes, the change did not come through this mount, and no program
-        has the file open for writing. If the old inode were changed in place, a program that is reading it
-        would get a mix of both contents. So would one that opens it before the kernel has dropped the old
-        content.
+        A new inode is necessary when the content changes, the change did not come through this mount, and no
+        program has the file open for writing. If the old inode were changed in place, a reader could get a
+        mix of the old and the new content. This would affect programs that already have the file open, and
+        programs that open it before the kernel has dropped the old content.
         """
         old = self.shown.get(inode)
         if (

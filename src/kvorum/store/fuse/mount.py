@@ -31,11 +31,12 @@ _END_DEADLINE_S = 10.0
 async def mounted(
     driver: ReplicaDriver, membership: MembershipSource, place: Path, *, guarded: bool = False
 ) -> AsyncIterator[None]:
-    """Mount the store at ``place`` while the context is open; one per process.
+    """Mount the store at ``place`` while the context is open. A process can have only one mount.
 
     With ``guarded``, nobody can write to ``place`` while the store is not mounted. If the file system is
-    unmounted while the context is open, this process gets SIGTERM, and the exit raises ``KvorumError``, so
-    that systemd restarts it. Also raises ``KvorumError`` if the store can't be mounted.
+    unmounted while the context is open, this process gets SIGTERM, and leaving the context raises
+    ``KvorumError``, so that systemd restarts the daemon. Also raises ``KvorumError`` if the store can't be
+    mounted.
     """
     await _unmount(place)
     if guarded:
@@ -91,7 +92,7 @@ async def mounted(
 
 @contextlib.contextmanager
 def _abort_on_death(place: Path) -> Iterator[None]:
-    """While the context is open, abort the requests to the file system if this process ends in any way."""
+    """Run a helper process (``abort``) that aborts all FUSE requests if this process dies in the context."""
     argv = [sys.executable, "-I", "-S", abort.__file__, str(place)]
     with subprocess.Popen(argv, stdin=subprocess.PIPE) as process:
         assert process.stdin is not None
@@ -104,9 +105,9 @@ def _abort_on_death(place: Path) -> Iterator[None]:
 
 
 async def _unmount(place: Path) -> None:
-    """Remove the mounts that killed daemons have left at ``place``; they answer ENOTCONN.
+    """Remove the stale mounts that killed daemons have left at ``place``. Accessing them gives ENOTCONN.
 
-    ``stat`` can't detect all of them, because the kernel may answer it from its cache.
+    The mounts are looked up in mountinfo, because the kernel may answer ``stat`` from its cache.
     """
     for _ in range(await asyncio.to_thread(_left_mounted, place)):
         await _detach(place)

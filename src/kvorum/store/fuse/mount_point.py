@@ -1,10 +1,10 @@
-"""Protects the folder under /etc/pve: nobody can write to it while the store is not mounted there.
+"""Protects the mount point /etc/pve against writes while the store is not mounted.
 
 A file in that folder would never reach the cluster, and the next mount would hide it. So the folder is
 immutable (chattr(1)), and writes fail with EPERM. Where the file system does not support this flag, an empty
 read-only file system covers the folder, and writes fail with EROFS.
 
-``python -m kvorum.store.fuse.mount_point`` undoes both when the package is removed.
+``python -m kvorum.store.fuse.mount_point`` removes either protection when the package is removed.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from pathlib import Path
 log = logging.getLogger(__name__)
 
 _GET_FLAGS, _SET_FLAGS = 0x80086601, 0x40086602
-"""ioctl_iflags(2) on 64-bit machines."""
+"""The ioctl numbers of FS_IOC_GETFLAGS and FS_IOC_SETFLAGS on 64-bit machines (ioctl_iflags(2))."""
 _IMMUTABLE = 0x10
 _MNT_DETACH = 2
 _MS_RDONLY, _MS_NOSUID, _MS_NODEV, _MS_NOEXEC = 1, 2, 4, 8
@@ -35,7 +35,7 @@ _NAMED = 20
 def guard(place: Path, aside: Path) -> None:
     """Protect the folder ``place``, on which nothing is mounted, against writing.
 
-    Files in it are moved to a new folder in ``aside`` and named in the log.
+    Any files in ``place`` are moved to a new folder under ``aside``, and their names are logged.
     """
     if os.path.ismount(place):
         return  # an earlier start has already mounted the empty file system

@@ -49,7 +49,8 @@ class OpenFiles:
     async def finish(self) -> None:
         """Refuse new changes, and wait until the files that are being written are closed and in the store.
 
-        A shell ignores the result of close(2), so its last output would be lost without notice.
+        The wait is needed because a shell ignores errors from close(2), so its last output would be lost
+        silently.
         """
         self._transactions.stopping = True
         try:
@@ -101,7 +102,7 @@ class OpenFiles:
         return FileInfo(fh=FileHandleT(self._handles.add(handle)), keep_cache=True)
 
     def read(self, number: int, offset: int, size: int) -> bytes:
-        """Returns what the program wrote, or else the file's current content."""
+        """Read from the handle's uncommitted buffer if it has one, else from the file's current content."""
         handle = self._handles.by_number[number]
         content: bytes | bytearray
         if handle.fixed:
@@ -152,7 +153,7 @@ class OpenFiles:
                     await self._commit(handle)
 
     async def release(self, number: int) -> None:
-        """Commit what is left, when the last descriptor was closed, and forget the handle."""
+        """Commit any remaining changes and forget the handle. Called when the last descriptor is closed."""
         handle = self._handles.by_number[number]
         try:
             async with handle.commits:
@@ -171,9 +172,10 @@ class OpenFiles:
             self._change_ended.set()
 
     def _drop_uncommitted_name(self, inode: int) -> None:
-        """Remove the name of a new file whose only commit was refused, so that the kernel does not keep it.
+        """Make the kernel forget the name of a new file that never reached the store.
 
-        Otherwise the next program that opens the name would get ENOENT until the kernel forgets it.
+        This happens when the file's only commit was refused. If the kernel kept the name cached, the next
+        program that opens it would get ENOENT.
         """
         path = self._inodes.path(inode)
         if not path or self._handles.is_open(inode) or path in self._virtual.reserved:
@@ -185,7 +187,7 @@ class OpenFiles:
     async def truncate(
         self, path: str, inode: int, size: int, number: int | None, ctx: RequestContext
     ) -> None:
-        """Change the file's size, through the handle ``number`` if the program has it open."""
+        """Change the file's size. ``number`` is the program's handle, or ``None`` for a truncate by path."""
         check_size(self._tree, len(self._cache.content(inode)), size)
         handle = self._handles.by_number.get(number) if number is not None else None
         if handle is None:
@@ -198,7 +200,7 @@ class OpenFiles:
             await self._transactions.commit(requester(ctx), Write(path, data + bytes(size - len(data))))
 
     async def touch(self, path: str, inode: int, mtime: float, ctx: RequestContext) -> None:
-        """Set the modification time, together with the content if that is still to be committed."""
+        """Set the modification time. If the file has uncommitted changes, the time is committed with them."""
         handle = self._handles.changing.get(inode)
         committing = handle is not None and handle.committing
         if handle is not None and handle.dirty and not committing:

@@ -1,7 +1,7 @@
-"""Refuses a change without asking the group, if this node's tree already forbids it.
+"""Checks changes against this node's tree, so that invalid ones fail without asking the other nodes.
 
-If another node's change wins a race, the group refuses the change with the same errno
-(``tree.TreeConflict``).
+A change can pass these checks and still lose a race against another node's change. It then fails with the
+same errno (``tree.TreeConflict``).
 """
 
 from __future__ import annotations
@@ -35,7 +35,10 @@ def check_new(tree: Tree, reserved: Collection[str], path: str) -> None:
 
 
 def check_guest(tree: Tree, path: str, source: str) -> None:
-    """Raise EEXIST if ``path`` is the configuration of a VM that exists at another path than ``source``."""
+    """Raise EEXIST if ``path`` is a guest's configuration and another file already uses that VM id.
+
+    The file ``source`` does not count, so that a configuration can be moved.
+    """
     vmid = guest_id(path)
     if vmid is not None and tree.guest_path(vmid) not in (None, path, source):
         raise FUSEError(errno.EEXIST)

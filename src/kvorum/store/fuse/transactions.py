@@ -46,7 +46,10 @@ class Transactions:
             raise FUSEError(errno.EROFS)
 
     async def commit(self, who: str, *operations: Operation) -> None:
-        """Return when all members have the change. Raises ``FUSEError`` if it was refused or is uncertain."""
+        """Commit the operations as one transaction, and wait until all members have it.
+
+        Raises ``FUSEError`` if the transaction was refused or its outcome is unknown.
+        """
         paths = [path for operation in operations for path in _paths(operation)]
         directories = [
             path.rpartition("/")[0]

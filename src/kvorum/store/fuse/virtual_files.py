@@ -42,9 +42,9 @@ class VirtualFiles:
         self._driver = driver
         self._membership = membership
         self._guest_lines: dict[str, tuple[str, int, str]] = {}
-        """VM id to its path, its version and its line in ``.vmlist``."""
+        """Maps each VM id to the path and version of its configuration, and to its line in ``.vmlist``."""
         self._shown = (b"", b"")
-        """The tree's checksum, and the ``.vmlist`` for it."""
+        """The cached ``.vmlist``: the checksum of the tree that it was made from, and its content."""
         self._makers: Mapping[str, Callable[[], bytes]] = {
             ".members": self._members,
             ".vmlist": self._vmlist,
@@ -105,7 +105,7 @@ class VirtualFiles:
         return _json(shown)
 
     def _refused(self) -> dict[str, str]:
-        """Returns the reasons why nodes refused an edit of corosync.conf, by node name."""
+        """Returns a mapping from node name to the reason why that node refused an edit of corosync.conf."""
         values = self._driver.values.current().items()
         return {node: value.decode() for (node, key), (value, _) in values if key == REFUSED and value}
 

@@ -2,8 +2,8 @@
 
 While a ring forms, votequorum still reports the QDevice's vote for the previous ring. Only a notification of
 the quorum service confirms the vote for the new ring. The vote counts after this partition has held it for a
-settling time (``qdevice_settling``). The settling time is short after such a notification. It is long if the
-group changed within a ring, because Corosync then sends no notification.
+settling time (``qdevice_settling``). The settling time is short if a notification has confirmed the vote. It
+is long if the group's members changed without a new ring, because Corosync then sends no notification.
 """
 
 from __future__ import annotations
@@ -38,11 +38,11 @@ GROUP = "kvorum_store_v1"
 _OPEN_SECONDS = 60.0
 _SEND_SECONDS = 10.0
 _COUNT_SECONDS = 1.0
-"""The age in seconds after which the next incoming message triggers a recount of the votes.
+"""If the last vote count is older than this many seconds, the next incoming message triggers a recount.
 
 votequorum only reports changes of quorum, so it does not report a QDevice's vote that comes or goes while the
-members alone have a majority. The recount waits for a message, because the query would block if corosync
-hangs.
+members alone have a majority. The recount is triggered by a message instead of a timer, because the query
+would block if Corosync hangs.
 """
 
 
@@ -59,12 +59,13 @@ class CorosyncGroup:
         settled: Path | None = None,
         inside: Callable[[], AbstractContextManager[None]] = contextlib.nullcontext,
     ) -> None:
-        """``address`` is this node's address on its first link. It receives datagrams until ``listen_at``.
+        """``address`` is this node's address for datagrams (its first link). ``listen_at`` can change it.
 
         ``settle_seconds`` returns the time for which the QDevice's vote must be held before it counts. Its
         argument says whether Corosync confirmed the vote for the current ring. ``settled`` is a file in /run
-        that records a settled vote, so that a restarted store need not wait again. ``inside`` is entered
-        while connections are opened (tests enter a network namespace there).
+        that records a settled vote, so that a restarted store need not wait again. ``inside`` returns a
+        context manager that is entered while connections are opened; tests use it to enter a network
+        namespace.
         """
         self._on_ballot = on_ballot
         self._settle_seconds = settle_seconds
@@ -78,7 +79,8 @@ class CorosyncGroup:
         self._handler: Callable[[Event], None] | None = None
         self._ring: tuple[int, int] | None = None
         self._word: tuple[int, int] | None = None
-        """The ring for which Corosync reported quorum, after its members and votes were known."""
+        """The ring for which the quorum service has confirmed quorum, or ``None``. Corosync confirms quorum
+        only after it knows the ring's members and votes."""
         self._members: tuple[Address, ...] = ()
         self._gone: asyncio.Future[None] | None = None
         self._settling: asyncio.TimerHandle | None = None
@@ -91,7 +93,7 @@ class CorosyncGroup:
         self._counted_at = 0.0
         self._left = ""
         self._out = False
-        """Whether the node has withdrawn, so that no event of the group is passed on."""
+        """Whether the node has withdrawn from the group. While it has, the group's events are dropped."""
         self._back = asyncio.Event()
         self._back.set()
 
@@ -225,7 +227,7 @@ class CorosyncGroup:
     # Sending
 
     def _send_now(self) -> None:
-        """Send what corosync takes without waiting. ``_sender`` sends the rest."""
+        """Send as many queued frames as Corosync accepts without blocking. ``_sender`` sends the rest."""
         try:
             while self._queue and self._cpg is not None:
                 self._cpg.send_now(self._queue[0])
@@ -272,7 +274,8 @@ class CorosyncGroup:
     def _tell_members(self) -> None:
         """Report the group's members and the current ring to the replica.
 
-        Corosync reports a new ring after the change of the group, so the members are then reported twice.
+        When a new ring forms, Corosync first reports the change of the group and then the ring. The replica
+        then gets the members twice.
         """
         if self._handler is not None and not self._out and self._ring is not None and self._members:
             self._unsettle()
@@ -282,7 +285,7 @@ class CorosyncGroup:
     # Votes
 
     def _said(self, quorate: bool, ring: RingId, _nodes: tuple[int, ...]) -> None:
-        """Handle a notification of the quorum service. Each one counts, even if it arrives late."""
+        """Handle a notification of the quorum service. Even a late notification is applied."""
         self._word = (ring.nodeid, ring.seq) if quorate else None
         if not quorate and self._ballot.qdevice:
             self._tell_ballot(Ballot(self._ballot.votes, self._ballot.expected))
@@ -291,7 +294,7 @@ class CorosyncGroup:
             self._unsettle()
 
     def _count_again(self) -> None:
-        """Count the votes if the last count is old. Not every change of the QDevice's vote is reported."""
+        """Recount the votes if the last count is old: Corosync doesn't report every QDevice vote change."""
         if asyncio.get_running_loop().time() - self._counted_at > _COUNT_SECONDS:
             self._count()
 

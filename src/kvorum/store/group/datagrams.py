@@ -1,12 +1,12 @@
 """Sends encrypted datagrams between the stores of a cluster, outside Corosync's total order.
 
-A datagram may be reordered, repeated or lost; ``protocol.sequencer`` and ``protocol.acks`` handle this.
-Datagrams replace Corosync messages, which cost processor time on every node.
+A datagram may be reordered, repeated or lost; ``protocol.sequencer`` and ``protocol.acks`` handle this. The
+store prefers datagrams to Corosync messages, because the latter cost processor time on every node.
 
 Each node listens at the address of its first link. It sends its address and the key for its datagrams to the
 members through Corosync, which encrypts them. The key changes with each ring, and receivers accept only a
-sender's current key. So a former member can't send anything. A datagram is valid for every member, so it
-names no receiver and is encrypted once for all.
+sender's current key. So a former member can't send anything. A datagram names no receiver, so it is encrypted
+only once, however many members it goes to.
 
 Format: the sender's node id (4 bytes), a counter (8 bytes), and the message encrypted with AES-256-GCM. The
 first 12 bytes are the nonce (NIST SP 800-38D, 8.2.1: a counter is never repeated with the same key).
@@ -47,7 +47,7 @@ class DatagramTransport:
     """The socket of one node. Call all methods from the event loop's thread."""
 
     def __init__(self, nodeid: int, heard: Callable[[int, bytes], None]) -> None:
-        """``heard`` gets the sender's node id and the message of each datagram.
+        """``heard(node id, message)`` is called for each datagram that arrives.
 
         It is called from the event loop, never from within a method of this class.
         """
@@ -82,9 +82,10 @@ class DatagramTransport:
             self._socket = None
 
     def reach(self) -> bytes:
-        """Returns this node's address and a new key, for the members of a new ring.
+        """Start a new ring: generate a new key, and return it with this node's address (``PeerAddress``).
 
-        Also forgets the other members' addresses and keys.
+        The result is encoded for the other members, and is empty if the socket is not open. The other
+        members' addresses and keys are forgotten.
         """
         self._members = {}
         if self._socket is None:
@@ -95,7 +96,7 @@ class DatagramTransport:
         return msgspec.msgpack.encode(PeerAddress(address, port, key))
 
     def meet(self, reach: Mapping[int, bytes]) -> None:
-        """Set the addresses and keys that the members of the ring have sent."""
+        """Set the peers. ``reach`` maps each member's node id to its encoded address and key."""
         self._members = {}
         for nodeid, told in reach.items():
             try:
@@ -106,7 +107,7 @@ class DatagramTransport:
                 log.warning("can't send datagrams to node id %d: %s", nodeid, error)
 
     def say(self, to: Iterable[int], what: bytes) -> None:
-        """Send a datagram to each of these members. What can't be sent now is lost."""
+        """Send a datagram to each of these members. If a send would block or fails, that copy is dropped."""
         if self._socket is None:
             return
         self._said += 1

@@ -12,10 +12,13 @@ from kvorum.store.protocol import Deliver, Event, MembersChanged
 
 
 class Group(Protocol):
-    """A group with total order and membership events. ``multicast`` never calls ``handler`` directly."""
+    """A group of nodes that delivers messages in a total order, and reports changes of its members.
+
+    Events are delivered from the event loop, never from within a call to ``multicast``.
+    """
 
     async def run(self, handler: Callable[[Event], None]) -> None:
-        """Be a member until cancelled, then leave."""
+        """Join the group and pass its events to ``handler``. Leave the group when cancelled."""
         ...
 
     def multicast(self, frames: tuple[bytes, ...]) -> None:
@@ -31,11 +34,11 @@ class Group(Protocol):
         ...
 
     def listen_at(self, address: str) -> bool:
-        """Receive datagrams at this address from now on; returns whether it has changed."""
+        """Receive datagrams at this address from now on; returns whether it differs from the old one."""
         ...
 
     def withdraw(self) -> None:
-        """Leave until ``rejoin``. From now on, no event of the group is passed on."""
+        """Leave the group until ``rejoin`` is called. No events are delivered in the meantime."""
         ...
 
     def rejoin(self) -> None:

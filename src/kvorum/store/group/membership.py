@@ -13,12 +13,13 @@ if TYPE_CHECKING:
     from kvorum.store.protocol import Status  # only the store uses the state machine
 
 REMOVED = "removed-from-cluster"
-"""The name of a file beside the database. It contains the reason why a removed node is read-only."""
+"""The name of a marker file next to the database, which says that the cluster has removed this node. Its
+content is shown as the reason why the node is read-only."""
 WARNED = "cluster-warnings"
-"""The published key for a node's warnings about links and clocks: one sentence per line."""
+"""The key under which a node publishes its warnings about links and clocks, one per line."""
 _ADDRESSES = tuple(f"ring{link}_addr" for link in range(8))
-"""The keys of a node's link addresses. A node's address is that of its first link, which need not be link
-0."""
+"""The keys of a node's addresses in corosync.conf. The first key that is present gives the node's address, so
+that address need not be on link 0."""
 
 
 def standalone(node: str, address: str = "127.0.0.1") -> Membership:

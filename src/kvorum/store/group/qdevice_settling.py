@@ -9,13 +9,17 @@ After this time, no other partition's Corosync can still claim the vote, and a s
 longer than ``PAUSE_SECONDS`` leaves its group. The defaults are those of corosync.conf(5) and
 corosync-qdevice(8).
 
-A shorter time is enough if QNetd uses the ffsplit algorithm and Corosync confirmed the vote for the current
-ring. It is the time after which QNetd drops a silent node. ffsplit gives the vote to a partition only after
-it has denied the vote to every connected node of the other partitions, and each of these nodes has
-acknowledged that for its ring. A disconnected node drops the vote by itself before it can get it again. So
-every other partition has been without quorum for a moment and can't continue alone (``protocol.views``). The
-exception is a node whose ring changed while the denial was in transit. Within the shorter time, QNetd either
-hears from that node or drops it. docs/design/cluster.md has an example.
+A shorter time is enough if QNetd uses the ffsplit algorithm and Corosync has confirmed the vote for the
+current ring. The partition then only waits for QNetd's timeout for a silent node, for these reasons:
+
+- ffsplit gives the vote to a partition only after it has denied the vote to every connected node of the other
+  partitions, and each of these nodes has acknowledged the denial for its ring.
+- A node that is disconnected from QNetd drops the vote by itself before it can get the vote again.
+- So every other partition has lost quorum at least briefly, and can't continue alone (``protocol.views``).
+- The exception is a node whose ring changed while the denial was in transit. Within its timeout, QNetd either
+  hears from that node or drops it.
+
+docs/design/cluster.md has an example.
 
 A restarted store need not wait again if Corosync's ring and the store's group are the same as before. All
 other partitions have been without quorum since the vote first counted in this ring, and they can't continue
@@ -37,7 +41,7 @@ heartbeats, and a heartbeat is 0.8 of the QDevice's timeout."""
 
 
 def settle_seconds(config: Path, said: bool = False) -> float:
-    """Returns the settling time in seconds for the file ``config``, or a default if it can't be read.
+    """Returns the settling time in seconds for a corosync.conf, or a default if the file is unreadable.
 
     ``said`` means that Corosync confirmed the vote for the current ring.
     """

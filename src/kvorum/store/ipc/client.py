@@ -1,4 +1,4 @@
-"""The store for other processes: a mirror in memory that follows the changes from pve-cluster."""
+"""The store's client for other processes. It keeps an in-memory mirror that pve-cluster updates."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ log = logging.getLogger(__name__)
 _RETRY_MIN, _RETRY_MAX = 0.05, 1.0
 _HISTORY_SECONDS = 10.0
 _GRACE = 2.0
-"""Seconds after a request's deadline at which the client gives up, so that the server's
-answer comes first."""
+"""How long the client keeps waiting after a request's deadline, in seconds. This gives the server's own
+answer to the timeout a chance to arrive."""
 
 
 class StoreClient(Store):
     """A mirror of the store over its local socket. Use it as an async context manager.
 
-    While pve-cluster restarts, reads still work, and changes wait for the restart until their deadline.
+    While pve-cluster restarts, reads still work, and writes wait until it is back or their deadline passes.
     """
 
     def __init__(self, socket: Path) -> None:
@@ -163,7 +163,7 @@ class StoreClient(Store):
         await self._ask(writer, messages.Adopt(self._requests), _GRACE)
 
     async def history(self, path: str, most: int = 100) -> tuple[Revision, ...]:
-        """Returns the changes of ``path`` that this node remembers, newest first, without contents.
+        """Returns the revisions of ``path`` in this node's history, newest first, without their contents.
 
         Raises ``KvorumError`` if they can't be read, and ``NoQuorum`` if pve-cluster is not running.
         """
@@ -363,7 +363,7 @@ class StoreClient(Store):
                 queue.put_nowait(change)
 
     def _replace(self) -> None:
-        """Apply a snapshot. Watchers get the differences."""
+        """Replace the mirror with the received snapshot, and send the differences to the watchers."""
         last = self._snapshot[-1]
         files = {file.path: file for part in self._snapshot for file in part.files}
         directories = {path for part in self._snapshot for path in part.directories}

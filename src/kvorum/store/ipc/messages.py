@@ -1,9 +1,9 @@
-"""The messages on the store's socket: MessagePack frames after a length of four bytes (big-endian).
+"""The messages on the store's socket. Each is MessagePack, prefixed with a 4-byte big-endian length.
 
 Client and server belong to one installation, but their versions may differ during an upgrade. So fields are
 only added at the end with a default, and tags are never reused. The server answers unknown requests with an
-error, and clients ignore unknown messages. Package 0.1.0 does neither: send its clients a new kind of message
-only if they asked for it by a field of ``Hello``.
+error, and clients ignore unknown messages. Version 0.1.0 of Kvorum lacks both of these rules. So send a
+client a new kind of message only if it has asked for that kind in a field of ``Hello``.
 """
 
 from __future__ import annotations
@@ -80,7 +80,10 @@ class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class Snapshot(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """One chunk of the whole tree, for a client that can't resume. The last chunk applies them all."""
+    """One chunk of the whole tree, for a client whose mirror is too old to catch up with ``Changes``.
+
+    The client applies all chunks together when the last one arrives.
+    """
 
     last: bool
     version: int
@@ -113,7 +116,7 @@ class Value(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
 
 class Reply(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """The answer to a request. ``error`` is one of ``ERRORS``, or empty."""
+    """The answer to a request. ``error`` is a key of ``ERRORS``, or empty on success."""
 
     id: int
     version: int = 0
@@ -173,7 +176,7 @@ ERRORS: dict[str, Callable[[str], KvorumError]] = {
     "parameter": lambda text: ParameterError({}, text),
     "error": KvorumError,
 }
-"""The errors by their name in messages. Append only."""
+"""Maps the error names in ``Reply`` to their exceptions. Only append to it."""
 
 
 class Unknown(msgspec.Struct, frozen=True):
@@ -204,7 +207,7 @@ def read_server_message(data: bytes) -> ServerMessage | Unknown:
 
 
 def _unknown(data: bytes, known: object) -> Unknown | None:
-    """Returns the unknown message, or ``None`` if its kind is known or the data is no message."""
+    """Returns ``Unknown`` if ``data`` is a message with a tag that is not in ``known``, else ``None``."""
     match msgspec.msgpack.decode(data):
         case [int(kind), *rest] if kind not in {one.__struct_config__.tag for one in get_args(known)}:
             return Unknown(rest[0] if rest and isinstance(rest[0], int) else 0)
@@ -212,7 +215,7 @@ def _unknown(data: bytes, known: object) -> Unknown | None:
 
 
 def error_name(error: KvorumError) -> str:
-    """Returns the name of an error in messages."""
+    """Returns the key of ``ERRORS`` that stands for this exception in a ``Reply``."""
     match error:
         case Conflict():
             return "conflict"

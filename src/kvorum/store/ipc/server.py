@@ -1,7 +1,8 @@
-"""Serves the store on a local socket. Clients are identified by the kernel and get every change in order.
+"""Serves the store on a Unix socket, and sends every change to the clients in order.
 
-Root, and the user of this daemon, may read and change everything. The group www-data may read everything
-except ``priv``, and change nothing. A client that is too slow is disconnected; it can reconnect and resume.
+A client's user is taken from SO_PEERCRED. Root and this daemon's own user may read and change everything. The
+group www-data may read everything except ``priv``, and change nothing. A client that is too slow is
+disconnected; it can reconnect and resume.
 """
 
 from __future__ import annotations
@@ -145,7 +146,7 @@ class Server:
                 self._broadcast(stream.Value(node, key, value, ttl))
 
     def _tell_holders(self) -> None:
-        """Send the owners of all leases if they have changed. Renewals don't matter to others."""
+        """Send the owners of all leases to the clients if an owner has changed. A renewal sends nothing."""
         owners = {lease.name: lease.owner for lease in self._driver.leases()}
         if owners != self._holders:
             self._holders = owners
@@ -161,9 +162,9 @@ class Server:
     def _hold(self, message: stream.Changes) -> None:
         """Queue a change for the clients until it is on this node's disk.
 
-        Shortly after a delivery, further changes are gathered into one delivery, because the clients that it
-        wakes compete with the next writes for CPU time. The client that requested the change gets it with the
-        answer.
+        Changes that come shortly after a delivery are batched, because each delivery wakes the clients, which
+        then compete with the next writes for CPU time. The client that requested a change receives it
+        together with the reply.
         """
         for client, data in self._framed(message):
             client.queued.append(data)

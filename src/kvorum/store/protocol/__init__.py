@@ -6,9 +6,9 @@ no random numbers, so it is tested by simulation. A replica holds these parts:
 - ``ViewChange`` agrees with the other members on a view, and on whether it may write.
 - ``Replication`` carries out the changes of one view. ``Sequencer`` gives them one order, and ``Entries``
   applies them to the tree.
-- ``Requests`` are the changes of this node that are not answered yet.
+- ``Requests`` tracks this node's requests until they are answered.
 - ``Claims`` asks for leases.
-- ``Withdrawal`` leaves the group while this node would delay the others.
+- ``Withdrawal`` takes this node out of the group while it would slow down the others.
 
 All of them use ``MemberState``, whose ``Outbox`` collects the effects.
 """

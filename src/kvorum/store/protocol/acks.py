@@ -1,11 +1,11 @@
 """Tracks which members wait for an acknowledgement from this member, and how to send it to each.
 
 An acknowledgement says that this member has everything up to a sequence number of the view on disk. It goes
-to a waiting member as a datagram, or to the whole group by multicast. A member that asks for an
-acknowledgement which was already sent gets it again by multicast: the datagram was lost. A member that asks
-before the data is on disk just keeps waiting.
+to a waiting member as a datagram, or to the whole group by multicast. If a member asks for an acknowledgement
+that was already sent, the datagram must have been lost, so the acknowledgement is repeated by multicast. If a
+member asks before the data is on disk, it just keeps waiting.
 
-An acknowledgement stays true, so one that arrives late or twice does no harm. Pure.
+An acknowledgement never becomes invalid, so it does no harm if it arrives late or twice. Pure.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ class Recipients(msgspec.Struct, frozen=True):
     """The members that get an acknowledgement now."""
 
     all: bool = False
-    """Multicast it to the whole group."""
+    """Whether to multicast the acknowledgement to the whole group."""
     members: tuple[int, ...] = ()
 
 
@@ -30,12 +30,12 @@ class PendingAcks:
     """The acknowledgements that this member still has to send in one view."""
 
     def __init__(self, fallback: MulticastFallback) -> None:
-        """Start a view, in which all members wait for the acknowledgement of its beginning (number 0)."""
+        """Start a new view. At first, every member waits for the acknowledgement of sequence number 0."""
         self._fallback = fallback
         self._by_multicast: int | None = 0
         """The sequence number to acknowledge by multicast, if any."""
         self._by_datagram: dict[int, int] = {}
-        """Member to the sequence number to acknowledge to it by datagram."""
+        """Maps each member that waits for a datagram to the sequence number that it needs acknowledged."""
 
     def waits(self, member: int, place: int) -> None:
         """Note that ``member`` waits for an acknowledgement of everything up to ``place``."""
@@ -45,7 +45,7 @@ class PendingAcks:
             self._by_multicast = place
 
     def asked(self, member: int, place: int, on_disk: int) -> None:
-        """Acknowledge ``place`` again by multicast if it is on disk: ``member`` did not get the datagram."""
+        """Handle an ``AckRequest`` of ``member``: if ``place`` is on disk, multicast its ack again."""
         if place <= on_disk:
             self._fallback.lost(member, place)
             self._by_multicast = place if self._by_multicast is None else max(self._by_multicast, place)

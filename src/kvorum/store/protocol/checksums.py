@@ -1,11 +1,12 @@
 """Keeps a checksum of every entry and of the whole tree, and updates them with each change.
 
-The root is the sum of all entries' checksums, so the cost of an update does not grow with the tree. It
-detects mistakes and lost writes. It does not protect against forgery: whoever can send to the group can write
-in any case. The checksum is a shortened SHA-256, because processors accelerate SHA-256.
+The tree's checksum (``root``) is the sum of all entries' checksums, so the cost of an update does not grow
+with the tree. The checksums detect bugs and lost writes. They do not protect against forgery, since anyone
+who can send to the group can write anyway. Each checksum is a truncated SHA-256, because processors
+accelerate SHA-256.
 
-Members compare checksums in their first message (``wire.GREETING``), so another algorithm needs a field of
-its own beside this one.
+Members compare checksums in their first message, whose format never changes (``wire.GREETING``). So a new
+algorithm needs an additional field in that message.
 """
 
 from __future__ import annotations

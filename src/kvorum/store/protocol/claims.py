@@ -49,14 +49,14 @@ class Claims:
             self._outbox.send(Hold(view, self._count, claim.name, claim.owner, claim.seconds, follows))
 
     def handle(self, sender: int, message: Hold | Held, members: frozenset[int]) -> None:
-        """Take a message of the current view."""
+        """Handle a lease message of the current view."""
         if isinstance(message, Hold):
             self._on_hold(sender, message)
         elif message.claimant == self._state.me:
             self._on_held(sender, message, members)
 
     def _on_hold(self, sender: int, hold: Hold) -> None:
-        """Grant a member's claim and confirm it, unless another one came first."""
+        """Grant a member's claim and confirm it, unless a competing claim came first."""
         if self._leases.take(hold):
             self._outbox.send(Held(hold.view, sender, hold.claim))
             self._outbox.effects.append(LeaseTaken(hold.name, hold.owner, hold.seconds))
@@ -66,7 +66,7 @@ class Claims:
                 self._answer(pending.claim, Outcome.CONFLICT, MET_TEXT.format(name=pending.claim.name))
 
     def _on_held(self, sender: int, held: Held, members: frozenset[int]) -> None:
-        """Note that ``sender`` confirmed a claim; answer it when all members have."""
+        """Record a member's confirmation of a claim. Answer the caller once all members have confirmed it."""
         pending = self._pending.get(held.claim)
         if pending is not None:
             pending.heard.add(sender)
@@ -75,7 +75,7 @@ class Claims:
                 self._answer(pending.claim, Outcome.DONE)
 
     def give_up(self) -> None:
-        """Answer all claims when the view ends: their outcome is unknown."""
+        """Fail all pending claims with ``Outcome.UNKNOWN``, because the view has ended."""
         pending, self._pending = self._pending, {}
         for one in pending.values():
             self._answer(one.claim, Outcome.UNKNOWN, LOST_TEXT)

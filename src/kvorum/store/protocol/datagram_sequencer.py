@@ -1,8 +1,8 @@
-"""Orders the changes of a view by datagrams, which take half the time of messages through Corosync.
+"""A sequencer that sends its messages as datagrams, which take half the time of Corosync's messages.
 
 A multicast message costs processor time in Corosync on every node; a datagram does not. But datagrams arrive
-late, out of order, twice or never. ``SequenceBuffer`` restores their order. What was lost is repeated by
-multicast, when the member that waits for it asks. After a loss, multicast is used for a while
+late, out of order, twice or never. ``SequenceBuffer`` restores their order. When a member asks for a message
+that was lost, the message is repeated by multicast. After a loss, multicast is used for a while
 (``MulticastFallback``).
 """
 
@@ -20,7 +20,7 @@ from kvorum.store.protocol.sequencer import Sequencer
 
 
 class DatagramSequencer(Sequencer):
-    """A ``Sequencer`` that uses datagrams for the members that they reach, and multicast otherwise."""
+    """A ``Sequencer`` that sends datagrams where they get through, and uses multicast otherwise."""
 
     def __init__(
         self,
@@ -30,7 +30,7 @@ class DatagramSequencer(Sequencer):
         apply: Callable[[Append], None],
         stored: Callable[[int], None],
     ) -> None:
-        """``reach`` are the members that have a datagram transport."""
+        """``reach`` contains the node ids of the members that can receive datagrams."""
         super().__init__(state, members, apply, stored)
         self._others = tuple(node for node in members if node != self.me)
         self._buffer = SequenceBuffer(members)
@@ -44,9 +44,10 @@ class DatagramSequencer(Sequencer):
             flight.multicast = not self._send((self.first,), flight.message)
 
     def _send(self, to: tuple[int, ...], message: Append | Propose) -> bool:
-        """Send a message by datagram if all these members are known to be in this view, else by multicast.
+        """Send a message to the members ``to``; returns whether it went by datagram instead of multicast.
 
-        Returns whether it was sent by datagram.
+        Datagrams are used only if they reach all these members, and each member has already sent an
+        acknowledgement in this view.
         """
         if all(self._on_disk[member] >= 0 and self._fallback.reaches(member, self.place) for member in to):
             return self._outbox.send_datagram(to, message)
@@ -83,7 +84,7 @@ class DatagramSequencer(Sequencer):
     def repeat_lost(self, requests: Requests) -> None:
         """Repeat by multicast whatever may have been lost.
 
-        That can be a request on its way to the sequencer, the sequencer's answer, or an acknowledgement.
+        The lost message may be a ``Propose`` to the sequencer, the sequencer's ``Append``, or an ``Ack``.
         """
         place = requests.judged_at
         if place is not None and any(self._on_disk[member] < place for member in self._others):

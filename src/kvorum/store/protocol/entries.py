@@ -1,7 +1,7 @@
 """One member's copy of the replicated state: the tree, its version, and which requests were applied.
 
-Members that apply the same changes in the same order have equal entries, which ``root`` lets them check.
-Pure.
+Members that apply the same changes in the same order have the same state. They verify this by comparing the
+tree's checksum (``root``). Pure.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class Applied(msgspec.Struct, frozen=True):
 
 
 class Refused(msgspec.Struct, frozen=True):
-    """A change that was refused because of a conflict. ``text`` is the sentence for the user."""
+    """A change that was refused because of a conflict. ``text`` is the message for the user."""
 
     text: str
     errno: int
@@ -49,7 +49,7 @@ class Refused(msgspec.Struct, frozen=True):
 
 
 class Entries:
-    """The tree with its version, origins and checksums, which change together."""
+    """The tree, its version, its checksums and the applied requests (``origins``), updated together."""
 
     def __init__(self, stored: Stored) -> None:
         self.tree = stored.tree
@@ -70,7 +70,7 @@ class Entries:
         return known is not None and change.seq <= known.seq
 
     def apply(self, change: messages.Change) -> Applied | Refused:
-        """Apply or refuse a request. Both are recorded, so that a repeated request is ignored."""
+        """Apply or refuse a request. Either outcome is recorded, so that a duplicate can be ignored."""
         try:
             check_operations(change.operations)
             changes, before = self.tree.apply(change.operations, change.expect, self.version + 1, change.time)

@@ -12,7 +12,10 @@ from kvorum.store.protocol.messages import Ballot, Origin, View
 
 
 class MembersChanged(msgspec.Struct, frozen=True):
-    """The group has new members, as pairs of node id and process id, in the ring ``ring`` of Totem."""
+    """The group's members have changed.
+
+    ``members`` contains (node id, process id) pairs, and ``ring`` is the id of Corosync's Totem ring.
+    """
 
     ring: tuple[int, int]
     members: frozenset[tuple[int, int]]
@@ -23,13 +26,13 @@ class MembersChanged(msgspec.Struct, frozen=True):
 
 
 class Left(msgspec.Struct, frozen=True):
-    """This replica is no longer in the group; ``reason`` is a sentence."""
+    """This replica is no longer in the group. ``reason`` explains why, for the user."""
 
     reason: str
 
 
 class Moved(msgspec.Struct, frozen=True):
-    """This node's address for datagrams has changed; ``reason`` is a sentence."""
+    """This node's address for datagrams has changed. ``reason`` is the status message for the user."""
 
     reason: str
 
@@ -67,10 +70,10 @@ class DiskRefused(msgspec.Struct, frozen=True):
 
 
 class Clock(msgspec.Struct, frozen=True):
-    """The time, in seconds of a clock that never goes back and runs on while this process is frozen.
+    """Reports the time. ``now`` is in seconds of a monotonic clock that runs while the process is frozen.
 
-    Sent at least twice a second. If the last ``Clock`` is older than half a second, a new one precedes any
-    other event.
+    The driver sends this event at least twice a second. If the last ``Clock`` is older than half a second, a
+    new one precedes any other event.
     """
 
     now: float
@@ -100,11 +103,14 @@ class Cancel(msgspec.Struct, frozen=True):
 
 
 class RequestOverdue(msgspec.Struct, frozen=True):
-    """A request is overdue, so a datagram may have been lost. Repeats until the request is answered."""
+    """A request is overdue, so a datagram may have been lost. The event repeats until the answer comes."""
 
 
 class Claim(msgspec.Struct, frozen=True):
-    """A local caller claims a lease, renews it, or releases it (0 ``seconds``). ``Answer`` ends the claim."""
+    """A local caller claims or renews a lease, or releases it if ``seconds`` is 0.
+
+    The replica reports the result with ``Answer``.
+    """
 
     id: int
     name: str
@@ -113,7 +119,7 @@ class Claim(msgspec.Struct, frozen=True):
 
 
 class TimerExpired(msgspec.Struct, frozen=True):
-    """The timer with this number ran out. Only the newest number counts."""
+    """The timer with this number has expired. The event is ignored unless it is for the newest timer."""
 
     number: int
 
@@ -159,7 +165,7 @@ class SendDatagram(msgspec.Struct, frozen=True):
 
 
 class SetPeers(msgspec.Struct, frozen=True):
-    """Replace the members that datagrams can reach: node id to address and key."""
+    """Set the peers for datagrams. ``reach`` maps each node id to that node's address and key."""
 
     reach: dict[int, bytes]
 
@@ -176,7 +182,8 @@ class Record(msgspec.Struct, frozen=True):
     before: tuple[File | None, ...] = ()
     """The previous content of each changed path."""
     origins: dict[str, Origin] | None = None
-    """All origins, if they were replaced. Otherwise only ``origin`` changed."""
+    """The complete new table of applied requests, if it was replaced. Otherwise ``None``, and at most the
+    entry in ``origin`` has changed."""
     origin: tuple[str, Origin] | None = None
     who: str = ""
     node: str = ""
@@ -224,7 +231,7 @@ class Status(msgspec.Struct, frozen=True):
 
     writable: bool
     changing: bool
-    """Whether the members are still comparing their states, so that the answer may change soon."""
+    """Whether the members are still comparing their states, so that ``writable`` may change soon."""
     reason: str
     members: frozenset[int]
     adoptable: bool = False
@@ -238,7 +245,7 @@ class StatusChanged(msgspec.Struct, frozen=True):
 
 
 class StartTimer(msgspec.Struct, frozen=True):
-    """Send ``TimerExpired`` with this number after ``seconds``. Only the newest number counts."""
+    """Send ``TimerExpired`` with this number after ``seconds``. This supersedes any earlier timer."""
 
     number: int
     seconds: float
@@ -262,7 +269,7 @@ class LeaseTaken(msgspec.Struct, frozen=True):
 
 
 class Leave(msgspec.Struct, frozen=True):
-    """Leave the group for good; ``reason`` is a sentence."""
+    """Leave the group permanently. ``reason`` explains why, for the user."""
 
     reason: str
 
@@ -278,7 +285,7 @@ class Rejoin(msgspec.Struct, frozen=True):
 
 
 class Note(msgspec.Struct, frozen=True):
-    """Write a sentence to the log."""
+    """Write a message to the log."""
 
     text: str
 

@@ -1,8 +1,9 @@
 """Splits messages into frames that fit Corosync's limit, and joins them again.
 
-A frame is two bytes (protocol version, flags) and a part of the message. This holds in every version;
-``wire`` has what differs between them. The frames of one sender arrive in order. A membership change between
-two frames of a message makes the message obsolete, so ``reset`` drops incomplete ones.
+A frame is two bytes (protocol version, flags) and a part of the message. This layout is the same in every
+protocol version; ``wire`` handles the differences between versions. The frames of one sender arrive in order.
+A membership change between two frames of a message makes the message obsolete, so ``reset`` drops incomplete
+ones.
 
 A large message is compressed (zlib) if that makes it much smaller, since Corosync's cost grows with each
 byte.
@@ -16,14 +17,16 @@ FRAME_BYTES = 256 * 1024
 """The maximum payload of a frame. Corosync accepts at most 1 MiB per message, and smaller frames let other
 senders' messages through in between."""
 MESSAGE_BYTES = 160 << 20
-"""A larger message is invalid: the store itself holds at most 128 MiB."""
+"""The maximum size of a message. No valid message is larger, because the whole store holds at most 128
+MiB."""
 
 _FIRST, _LAST, _PACKED = 1, 2, 4
 _PACK_BYTES = 16 * 1024
 """The smallest message that may be compressed."""
 _SAMPLE_BYTES = 8 * 1024
 _WHOLE = tuple(bytes((version, _FIRST | _LAST)) for version in range(256))
-"""The header of a message that fits one frame, by version. Most messages do."""
+"""The precomputed header of a single-frame message, for each protocol version. Most messages fit into one
+frame."""
 
 
 def split(message: bytes, version: int) -> tuple[bytes, ...]:
@@ -43,7 +46,7 @@ def split(message: bytes, version: int) -> tuple[bytes, ...]:
 
 
 def whole(frame: bytes) -> bytes:
-    """Returns the message that ``frame`` contains. Raises ``ValueError`` for a part or damaged data."""
+    """Returns the message in a single frame. Raises ``ValueError`` if it is incomplete or damaged."""
     flags = _flags(frame)
     if not (flags & _FIRST and flags & _LAST):
         raise ValueError(f"a frame of {len(frame)} bytes is only a part of a message")

@@ -3,12 +3,12 @@
 Invariant: no two owners hold the same name at once, as long as the clocks of the nodes run equally fast to
 within ``MARGIN_SECONDS``.
 
-- The owner counts its time from the moment it sent the claim, and only once every member of a writable view
-  has confirmed it.
-- Another node that wants the lease waits for its whole duration and a margin after the last renewal that it
-  received. It received each renewal after the owner sent it, so this wait ends later than the lease.
-- The group's total order alone decides between two claims: each claim names the previous grant, and only the
-  first claim that names a grant succeeds.
+- The owner holds the lease only once every member of a writable view has confirmed the claim. But the owner
+  measures the lease's duration from the moment at which it sent the claim.
+- Another node that wants the lease waits for the whole duration plus a margin, measured from the last renewal
+  that it received. A renewal is received later than it is sent, so this wait outlasts the lease.
+- If two claims compete, the group's total order decides. Each claim names the grant that it replaces, and
+  only the first claim that names a given grant succeeds.
 
 A new view adopts the leader's leases, since all members of the newest view have received every grant made in
 it. If no member remembers the leases (all restarted, or an administrator adopted a history), nothing is
@@ -24,7 +24,8 @@ from kvorum.store.names import LEASE_SECONDS_MAX
 from kvorum.store.protocol.messages import Hold, Lease
 
 MARGIN_SECONDS = 1.0
-"""Allows for clock drift, and for ``Clock`` events that come only twice a second."""
+"""The extra time that a node waits before it takes over an expired lease, in seconds. It covers clock drift,
+and the fact that ``Clock`` events come only twice a second."""
 SECONDS_MAX = LEASE_SECONDS_MAX
 LEASES_MAX = 1024
 """The maximum number of leases. An expired lease is kept until a new grant replaces it."""
@@ -32,7 +33,7 @@ LEASES_MAX = 1024
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """Refuses a lease; ``text`` is a sentence for the user."""
+    """The refusal of a claim. ``text`` is the message for the user."""
 
     text: str
 
@@ -50,7 +51,8 @@ class Leases:
         self._heard: dict[str, float] = {}
         """The time at which this replica received each lease's last grant or renewal."""
         self._remembers_from = seconds_max + MARGIN_SECONDS
-        """The time at which every forgotten lease has expired."""
+        """The time by which all leases that no member remembers, such as those from before a restart, have
+        expired."""
 
     @property
     def leases(self) -> tuple[Lease, ...]:
@@ -58,13 +60,17 @@ class Leases:
         return tuple(self._leases.values())
 
     def clock(self, now: float) -> None:
-        """Set the time. The first call starts the wait for forgotten leases."""
+        """Set the current time. The first call starts the wait for leases from before the restart."""
         if not self._now:
             self._remembers_from += now
         self._now = now
 
     def follows(self, name: str, owner: str) -> int | Refusal:
-        """Returns the number of the grant that a claim of ``owner`` must follow (0: none), or a refusal."""
+        """Checks whether ``owner`` may claim the lease ``name`` now, and returns a ``Refusal`` if not.
+
+        Otherwise returns the number of the lease's last grant, which the claim must name, or 0 if there is
+        none.
+        """
         held = self._leases.get(name)
         if held is not None and held.owner == owner:
             return held.number
@@ -117,5 +123,5 @@ class Leases:
         self._remembers_from = self._now + forgotten_for
 
     def forget(self) -> None:
-        """Restart the wait for forgotten leases, because leases that no member knows may still be valid."""
+        """Grant no new leases until all leases that no member remembers must have expired."""
         self._remembers_from = self._now + self._seconds_max + MARGIN_SECONDS

@@ -13,7 +13,7 @@ from kvorum.store.protocol.wire import Wire
 
 
 class MemberState:
-    """One member: who it is, what it has stored, and what it sends."""
+    """The state of one member: its identity, its stored data, and its outbox."""
 
     def __init__(self, me: int, name: str, stored: Stored, leases: Leases, wire: Wire) -> None:
         self.me = me

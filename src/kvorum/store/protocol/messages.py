@@ -21,7 +21,8 @@ class View(msgspec.Struct, frozen=True, array_like=True):
     time: float = 0.0
     """When all members were last together, as far as the sender knows. Unix seconds, for display only."""
     history: str = ""
-    """The name of the cluster's history. It is made with the first view and never changes."""
+    """A unique name that tells this cluster's history from other clusters'. It is chosen in the first view
+    and never changes."""
 
 
 class Ballot(msgspec.Struct, frozen=True, array_like=True):
@@ -33,17 +34,19 @@ class Ballot(msgspec.Struct, frozen=True, array_like=True):
     qdevice: int = 0
     """The QDevice's votes if Corosync counts them for this partition, else 0."""
     settled: bool = False
-    """Whether the QDevice's vote has been here for so long that no other partition can still count on it."""
+    """Whether this partition has held the QDevice's vote for so long that no other partition can still count
+    it."""
     adopt: bool = False
     """Whether an administrator declared this partition's history the valid one (``pvecm adopt``)."""
 
 
 class Origin(msgspec.Struct, frozen=True, array_like=True):
-    """The applied requests of one daemon process: all up to ``seq``, except those in ``failed``."""
+    """Records which requests of one daemon process were applied: all up to ``seq``, except ``failed``."""
 
     seq: int
     version: int
-    """The store's version after the request ``seq``. The oldest origins are dropped first."""
+    """The store's version after the request ``seq``. When there are too many origins, the one with the lowest
+    version is dropped."""
     failed: tuple[int, ...] = ()
 
 
@@ -80,7 +83,7 @@ class State(msgspec.Struct, frozen=True, array_like=True, tag=1):
     root: bytes
     """The checksum of the whole tree."""
     direct: bool
-    """Whether this member has been in ``view`` and had quorum ever since."""
+    """Whether this member was in ``view`` and has had quorum without interruption since then."""
     ballot: Ballot
     applied: dict[str, Origin]
     time: float
@@ -127,13 +130,16 @@ class Ready(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
 
 class Change(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """One request. Version 2 also sent it as a message of its own."""
+    """One write request, as part of a ``Propose`` or an ``Append``.
+
+    It has a tag because version 2 of the protocol also sent it as a message of its own.
+    """
 
     view: int
     origin: str
     seq: int
     floor: int
-    """The sender's lowest request that is not answered yet."""
+    """The ``seq`` of the sender's oldest unanswered request."""
     operations: tuple[Operation, ...]
     expect: tuple[Expect, ...]
     who: str
@@ -168,7 +174,7 @@ class Propose(msgspec.Struct, frozen=True, array_like=True, tag=9):
 
     @property
     def view(self) -> int:
-        """The number of the view in which it was sent."""
+        """The number of the view in which this message was sent."""
         return self.changes[0].view if self.changes else 0
 
 
@@ -182,7 +188,7 @@ class Hold(msgspec.Struct, frozen=True, array_like=True, tag=10):
     owner: str
     seconds: float
     follows: int
-    """The number of the grant that this one follows, or 0 if the lease has no owner."""
+    """The number of the lease's last grant, which this claim replaces; 0 if the lease has no owner."""
 
 
 class Held(msgspec.Struct, frozen=True, array_like=True, tag=11):
@@ -201,11 +207,11 @@ class AckRequest(msgspec.Struct, frozen=True, array_like=True, tag=12):
 
 
 class Append(msgspec.Struct, frozen=True, array_like=True, tag=13):
-    """The sequencer's message with the requests of one member and their sequence number."""
+    """The sequencer sends this to all members: one member's requests, with their sequence number."""
 
     view: int
     number: int
-    """Starts at 1 in each view and has no gaps."""
+    """The sequence number. It starts at 1 in each view and has no gaps."""
     sender: int
     changes: tuple[Change, ...]
 

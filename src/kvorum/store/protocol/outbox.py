@@ -27,13 +27,13 @@ class Outbox:
     """The effects of the current event in order, and the counters that number them."""
 
     def __init__(self, watched: stall.StallDetector, wire: Wire) -> None:
-        """``watched`` gets the number of every record for the disk; ``wire`` encodes the messages."""
+        """``watched`` is told of every record that goes to the disk. ``wire`` encodes the messages."""
         self.effects: list[Effect] = []
         self.status = Status(False, True, "the store is starting", frozenset())
         self.serial = 0
         """The number of the last record."""
         self.timer = 0
-        """The number of the last timer. Only this timer counts."""
+        """The number of the last timer. The expiry of any earlier timer is ignored."""
         self._stalls = watched
         self._wire = wire
 

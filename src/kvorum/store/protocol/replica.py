@@ -62,7 +62,7 @@ class Replica:
         leases: Leases | None = None,
         wire: Wire | None = None,
     ) -> None:
-        """``incarnation`` identifies this process of the daemon; no other process ever has the same."""
+        """``incarnation`` is a unique id of this run of the daemon. It is never reused."""
         self._state = state = MemberState(me, name, stored, leases or Leases(), wire or Wire())
         self._outbox = state.outbox
         self._requests = Requests(incarnation)
@@ -70,7 +70,7 @@ class Replica:
         self._view_change = ViewChange(state, ballot, self._begin_view, self._end_view)
         self._withdrawal = Withdrawal(state, self._view_change)
         self._replication: Replication | None = None
-        """The changes of the current view, if it may write."""
+        """The replication in the current view; ``None`` unless a writable view is active."""
         self._refusing = False
         """Whether new requests are refused at once, because the store has been read-only for too long."""
 
@@ -156,12 +156,12 @@ class Replica:
         self._requests.resume(self._state.entries.origins.get(self._requests.origin), self.version)
 
     def _end_view(self) -> None:
-        """Stop changes: the members or votes have changed."""
+        """Stop replicating and fail the pending claims, because the members or votes have changed."""
         self._replication = None
         self._claims.give_up()
 
     def _no_member(self, event: Left | Moved) -> None:
-        """Handle that this node has left the group, or must rejoin since its address has changed."""
+        """Handle ``Left`` (this node has left the group) or ``Moved`` (it must rejoin with a new address)."""
         if self._withdrawal.withdrawn:
             return
         if isinstance(event, Left):

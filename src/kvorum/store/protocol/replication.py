@@ -19,12 +19,12 @@ from kvorum.store.protocol.sequencer import Sequencer
 
 
 class Replication:
-    """The changes of one view. A new view needs a new object."""
+    """Replicates changes within one view. Each view gets a new instance."""
 
     def __init__(
         self, state: MemberState, requests: Requests, members: frozenset[int], reach: Collection[int]
     ) -> None:
-        """``requests`` are those of this node; ``reach`` are the members that have a datagram transport."""
+        """``requests`` holds this node's requests. ``reach`` lists the members that can receive datagrams."""
         self._state = state
         self._requests = requests
         self.sequencer = (
@@ -34,7 +34,7 @@ class Replication:
         )
 
     def send_requests(self) -> None:
-        """Send the waiting requests. Those that queued up behind earlier messages share one message."""
+        """Send the queued requests to the sequencer, batching as many as fit into each message."""
         for flight in self._requests.take(self.sequencer.view):
             self.sequencer.propose(flight)
 

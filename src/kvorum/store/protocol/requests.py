@@ -38,12 +38,13 @@ class _Pending:
     seq: int
     sent: bool = False
     place: int | None = None
-    """The sequence number that must be on disk at all members before the answer. Known once the request was
-    applied or refused."""
+    """The sequence number that must be on disk at all members before the request is answered. It is ``None``
+    until the request is applied or refused."""
     version: int = 0
     """The store's version after this request."""
     refusal: str = ""
-    """Why the request was refused. The change that it conflicts with must be on disk at all members, too."""
+    """Why the request was refused, if it was. A refusal is only reported once the conflicting change is on
+    disk at all members."""
     errno: int = errno.EEXIST
     """The errno that the file system returns for the refusal."""
 
@@ -69,7 +70,7 @@ class Requests:
         self._unsent: deque[int] = deque()
         self._flying: deque[Flight] = deque()
         self._after = 0
-        """The last request of the last message in this view."""
+        """The ``seq`` of the last request that was sent in this view, or 0."""
 
     def __len__(self) -> int:
         return len(self._pending)
@@ -81,7 +82,7 @@ class Requests:
         self._unsent.append(self._seq)
 
     def take(self, view: int) -> Iterator[Flight]:
-        """Yields the messages to send now, each with as many requests as fit. They count as sent."""
+        """Yields the messages to send now, each with as many requests as fit. Marks them as sent."""
         while self._unsent and len(self._flying) < FLYING_MAX:
             changes: list[Change] = []
             size = 0
@@ -159,7 +160,7 @@ class Requests:
         return [flight for flight in self._flying if flight.place is None]
 
     def cancel(self, request_id: int) -> list[Answer]:
-        """Answer a request whose deadline has passed."""
+        """Fail a request whose deadline has passed. Returns its answer, unless it was already answered."""
         return [
             self._give_up(pending, "no quorum within the deadline; nothing was changed")
             for pending in list(self._pending.values())
@@ -167,14 +168,14 @@ class Requests:
         ]
 
     def give_up(self, reason: str) -> list[Answer]:
-        """Answer all requests: there is no quorum, and the time to wait for it is over."""
+        """Fail all pending requests, because quorum did not return in time. Returns their answers."""
         return [self._give_up(pending, reason) for pending in list(self._pending.values())]
 
     def resume(self, origin: Origin | None, version: int) -> None:
         """Continue in a new view, which began at ``version``.
 
-        ``origin`` tells which of this node's requests the view's history contains. The others are sent again.
-        Those that it contains are answered when the beginning of the view is on disk at all members.
+        ``origin`` tells which of this node's requests the new view's history contains. These requests are
+        answered once the view's first entry is on disk at all members. All other requests are sent again.
         """
         self._unsent.clear()
         self._flying.clear()
@@ -196,7 +197,10 @@ class Requests:
 
 
 def note_applied(origins: Mapping[str, Origin], change: Change, version: int) -> dict[str, Origin]:
-    """Returns the origins after ``change`` was applied as ``version``. The oldest are dropped."""
+    """Returns the updated origins after ``change`` was applied as ``version``.
+
+    If there are more than ``_ORIGINS``, the least recently used origin is dropped.
+    """
     old = origins.get(change.origin)
     failed = tuple(seq for seq in old.failed if seq >= change.floor) if old else ()
     result = {**origins, change.origin: Origin(change.seq, version, failed)}

@@ -1,11 +1,11 @@
-"""Restores the order of a view's messages that came as datagrams: late, out of order, twice or never.
+"""Restores the order of a view's messages, since datagrams can be late, reordered, duplicated or lost.
 
 The sequencer takes the messages of each member in the order in which that member sent them, and gives each
 the next number. Every member applies them by number. So the history of every member in this view is a prefix
 of the same sequence.
 
-The memory is bounded. A member sends no further message while ``FLYING_MAX`` of its messages are missing on
-some disk. So the sequencer only keeps the last ``FLYING_MAX`` messages of each member, and these include
+The memory is bounded. Each member has at most ``FLYING_MAX`` messages in flight, that is, not yet on every
+member's disk. So the sequencer only keeps the last ``FLYING_MAX`` messages of each member, and these include
 everything that another member may lack. Pure.
 """
 
@@ -46,7 +46,10 @@ class SequenceBuffer:
     # For the sequencer
 
     def admit(self, view: int, sender: int, message: Propose) -> Iterator[Kept]:
-        """Number a member's message and those that waited for it. Messages that are repeated are ignored."""
+        """Assign sequence numbers to a member's messages in the order in which they were sent; yields them.
+
+        A message that arrives early is held back until its predecessor arrives. Duplicates are ignored.
+        """
         waiting = self._waiting[sender]
         if message.after >= self._admitted[sender] and len(waiting) < FLYING_MAX:
             waiting[message.after] = message

@@ -6,8 +6,8 @@ The sequencer is the member with the lowest node id.
 2. The sequencer numbers the message and sends it to all members (``Append``).
 3. Each member applies it, and acknowledges it once it is on disk (``Ack``).
 
-Here, all messages go through Corosync, which loses none and delivers them to all members in one order.
-``DatagramSequencer`` does the same faster.
+In this class, all messages go through Corosync, which loses none and delivers them to all members in one
+order. The subclass ``DatagramSequencer`` is faster, because it uses datagrams.
 """
 
 from __future__ import annotations
@@ -29,7 +29,11 @@ class Sequencer:
         apply: Callable[[Append], None],
         stored: Callable[[int], None],
     ) -> None:
-        """``apply`` gets each message in order; ``stored`` gets the number that all members have on disk."""
+        """Start ordering the changes of the current view.
+
+        ``apply`` is called with each message, in order. ``stored`` is called with the highest sequence number
+        that all members have on disk.
+        """
         self.me = state.me
         self.view = state.view.number
         self.members = members
@@ -41,8 +45,9 @@ class Sequencer:
         self._apply = apply
         self._stored = stored
         self._on_disk = dict.fromkeys(members, -1)
-        """Member to the highest number that it has acknowledged, as far as this node needs to know. It is -1
-        until the member's first acknowledgement in this view."""
+        """Maps each member to the highest sequence number that it has acknowledged to this node, or to -1
+        before its first acknowledgement in this view. The number may lag while this node is not waiting for
+        an acknowledgement."""
         self._awaited: int | None = 0
         """The sequence number that this member must acknowledge, or ``None`` if no other member waits for
         one."""
@@ -55,7 +60,7 @@ class Sequencer:
             self._outbox.send(flight.message)
 
     def handle(self, sender: int, message: Ack | AckRequest | Append | Propose | Resend) -> None:
-        """Take a message. Those of other views are ignored."""
+        """Handle a message of the current view. Messages of other views are ignored."""
         if not self._is_current(message.view):
             return
         match message:

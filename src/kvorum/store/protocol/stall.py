@@ -16,7 +16,7 @@ PAUSE_SECONDS = 2.0
 SLOW_SECONDS = 5.0
 """The longest time that a write may take on this node's disk before the node leaves, in seconds."""
 TRANSFER_SECONDS = 30.0
-"""The same limit for the data of a view change, which may be the whole tree."""
+"""Like ``SLOW_SECONDS``, but for the data that is fetched in a view change, which may be the whole tree."""
 
 
 @dataclass(slots=True)
@@ -28,7 +28,7 @@ class _Handed:
 
 
 class StallDetector:
-    """The records that are not on disk yet, with their times, and the time of the last ``Clock`` event.
+    """Tracks how long records have been waiting for the disk, and the time between ``Clock`` events.
 
     Times are monotonic seconds. ``place`` is a sequence number of the view (``sequence_buffer``).
     """
@@ -47,7 +47,10 @@ class StallDetector:
         self._unsynced.append(_Handed(serial, self._now, limit))
 
     def completes(self, place: int) -> bool:
-        """Note that the newest record is the last one for ``place``; returns whether it is on disk."""
+        """Mark the newest record as the last one of the message ``place``.
+
+        Returns whether all records are already on disk.
+        """
         if self._unsynced:
             self._unsynced[-1].place = place
         return not self._unsynced
@@ -55,8 +58,8 @@ class StallDetector:
     def synced(self, serial: int) -> int | None:
         """Note that the records up to ``serial`` are on disk.
 
-        Returns the last sequence number that is completely on disk with them, or ``None`` if none became
-        complete.
+        Returns the sequence number of the last message whose records are now all on disk, or ``None`` if
+        these records complete no message.
         """
         place = None
         while self._unsynced and self._unsynced[0].serial <= serial:

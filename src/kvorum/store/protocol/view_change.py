@@ -1,6 +1,7 @@
 """View changes: how the members of a group agree on a view, and on whether it may write.
 
-A view change follows each change of members, and each change of votes that matters.
+A view change follows each change of members, and each change of votes that affects whether the partition may
+write.
 
 1. Every member multicasts its ``State``.
 2. When all states have arrived, each member knows whose history leads and whether this partition may write
@@ -9,8 +10,8 @@ A view change follows each change of members, and each change of votes that matt
 4. Each member writes the history and the new view to disk, and multicasts ``Ready``.
 5. When all members are ready, the view begins.
 
-All these messages go through the group's total order. So all members that stay together take each step at the
-same message.
+All these messages go through the group's total order. So the members of a partition all take each step on
+receiving the same message.
 
     ALONE ──members──▶ GATHERING ──all states──▶ SYNCING ──all ready──▶ ACTIVE or READ_ONLY
                            ▲────────────── members, votes ─────────────────┘
@@ -35,7 +36,7 @@ REFUSE_AFTER = 2.0
 REJOIN_AFTER = 10.0
 """Seconds for which requests wait while Corosync is not running."""
 TOGETHER_EVERY = 3600.0
-"""Seconds between two records of the time at which the view's members were last together."""
+"""The interval, in seconds, at which a node saves the time when the view's members were last together."""
 STATES_AFTER = 10.0
 """Seconds that a view change may take before this node turns read-only and names the missing members."""
 
@@ -60,10 +61,10 @@ class ViewChange:
         on_begin: Callable[[frozenset[int], dict[int, bytes]], None],
         on_interrupted: Callable[[], None],
     ) -> None:
-        """``on_begin`` is called when a view begins that may write.
+        """``on_begin`` is called when a writable view begins.
 
-        It gets the members, and the addresses and keys of those that datagrams can reach. ``on_interrupted``
-        is called when the members or votes change, also if no view has begun.
+        Its arguments are the members' node ids, and a mapping from node id to datagram address and key.
+        ``on_interrupted`` is called whenever a change of members or votes ends the current view or attempt.
         """
         self.phase = Phase.ALONE
         self._state = state
@@ -76,7 +77,8 @@ class ViewChange:
         self._ballot = ballot
         self._ballots: dict[int, Ballot] = {}
         self._direct = False
-        """Whether this member has been in ``view`` and had quorum ever since."""
+        """Whether this member was in the newest view that it knows, and has had quorum without interruption
+        since."""
         self._reach = b""
         """This node's address and key for datagrams in the current ring."""
         self._now = 0.0
@@ -92,7 +94,7 @@ class ViewChange:
         sender: int,
         message: messages.State | messages.Votes | messages.Index | messages.Piece | messages.Ready,
     ) -> None:
-        """Take a message of the group's total order."""
+        """Handle a view change message, which arrives in the group's total order."""
         match message:
             case messages.State():
                 self._on_state(sender, message)
@@ -239,7 +241,7 @@ class ViewChange:
             self._outbox.effects.append(Changed(self._entries.version, taken.changes, self._entries.root))
 
     def synced(self, serial: int) -> None:
-        """Tell the members that this one is ready, once the record that they wait for is on disk."""
+        """Handle a disk sync: send ``Ready`` if the leader's history and the new view are now on disk."""
         ready_at = self._round.ready_at
         if self.phase is Phase.SYNCING and ready_at is not None and serial >= ready_at:
             self._round.ready_at = None
@@ -301,8 +303,8 @@ class ViewChange:
     def speaks_unknown(self, member: int, version: int) -> None:
         """Note that a member's message has a version of the protocol that this node does not speak.
 
-        The message is either from an earlier ring, whose members all spoke that version, or from an
-        incompatible package.
+        Either the message is left over from an earlier ring whose members had agreed on that version, or the
+        sender runs an incompatible version of Kvorum.
         """
         self._round.unknown[member] = version
 

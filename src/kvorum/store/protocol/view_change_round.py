@@ -24,15 +24,15 @@ class ViewChangeRound:
     ready: set[int] = field(default_factory=set)
     leader: int = 0
     verdict: views.Verdict | None = None
-    """Known once all states have arrived."""
+    """Whether this partition may write; ``None`` until all states have arrived."""
     forming: View | None = None
     """The view that begins when all members are ready, if this partition may write."""
     fetched: transfer.Fetched | None = None
-    """The part of the leader's difference that has arrived, while this member fetches it."""
+    """The pieces of the leader's tree that have arrived so far; ``None`` unless this member is fetching."""
     ready_at: int | None = None
     """The serial of the record that must be on disk before this member is ready."""
     unknown: dict[int, int] = field(default_factory=dict)
-    """Member to the protocol version of its messages, if this member does not speak it."""
+    """Maps each member that sent a message in an unsupported protocol version to that version."""
     _sending: dict[int, Iterator[messages.Piece]] = field(default_factory=dict)
 
     @property
@@ -52,7 +52,7 @@ class ViewChangeRound:
 
     @property
     def reach(self) -> dict[int, bytes]:
-        """The members that datagrams can reach, with their addresses and keys."""
+        """Maps the node id of each member that can receive datagrams to its address and key."""
         return {node: state.reach for node, state in self.states.items() if state.reach}
 
     def again(self) -> ViewChangeRound:
@@ -76,22 +76,22 @@ class ViewChangeRound:
         return verdict, history
 
     def begin_fetching(self) -> None:
-        """Start to fetch the leader's difference."""
+        """Start collecting the pieces in which the leader's tree differs from this member's."""
         self.fetched = transfer.Fetched()
 
     def first_piece(self, entries: Entries, sender: int, index: messages.Index) -> messages.Piece:
-        """Returns the leader's first piece for a member that has sent its checksums."""
+        """On the leader, start a transfer to a member that sent its checksums; returns the first piece."""
         self._sending[sender] = transfer.pieces(
             entries.tree, entries.checksums.entries, index.entries, self.tag, sender
         )
         return next(self._sending[sender])
 
     def next_piece(self, to: int) -> messages.Piece | None:
-        """Returns the leader's next piece after its last one was delivered, or ``None`` after the last."""
+        """On the leader, return the next piece for the member ``to``, or ``None`` if all have been sent."""
         return next(self._sending.get(to, iter(())), None)
 
     def waiting_for(self, names: Mapping[int, str], *, states: bool) -> str:
-        """Returns the sentence for a view change that takes too long, or "" if no member is missing.
+        """Returns a message that names the members that this view change is waiting for, or "" if none.
 
         ``names`` maps node ids to names, as far as they are known. ``states`` is true while ``State``
         messages are awaited, and false while ``Ready`` messages are.

@@ -12,9 +12,9 @@ a member with any other partition that has written since. Quorum alone is not en
 QDevice, node A can go on alone and die; then B starts alone with the QDevice's vote and knows nothing of A's
 writes.
 
-The leading history is the one whose last entry was made in the newest view, and of these the longest (as in
-Raft, Ongaro 2014, 5.4.1). Each view begins with an empty entry, so its history always wins against histories
-that ended in an earlier view.
+The leading history is the one whose last entry was made in the newest view. On a tie, the longest history
+leads (as in Raft, Ongaro 2014, 5.4.1). Each view begins with an empty entry, so a view's history always wins
+against histories that ended in an earlier view.
 """
 
 from __future__ import annotations
@@ -89,10 +89,11 @@ def leader(states: Mapping[int, State]) -> int:
 
 
 def foreign(states: Mapping[int, State], ballots: Mapping[int, Ballot]) -> dict[int, str]:
-    """Returns the members that have another cluster's configuration, as node id to error message.
+    """Finds the members that have another cluster's configuration; maps their node ids to error messages.
 
-    The configuration with the most votes is kept; on a tie, that with the lowest node id. A history counts
-    only once it has an entry: a view without entries may have been formed a second time elsewhere.
+    The configuration whose members have the most votes is kept. On a tie, the configuration of the member
+    with the lowest node id is kept. Members whose history has no entry yet are ignored: their first view
+    never began, and the same cluster may have formed another first view since.
     """
     sides: dict[str, list[int]] = {}
     for node, state in sorted(states.items()):

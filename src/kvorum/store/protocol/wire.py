@@ -2,11 +2,10 @@
 
 During an upgrade, a cluster has members with different package versions, and all of them write. Each member
 sends the oldest and the newest version that it speaks in its ``State``. A view uses the newest version that
-all its members have in common. So a cluster changes to a new version when its last member has it, and back
-when a member no longer has it.
+all its members have in common. So a cluster switches to a new protocol version when its last member is
+upgraded, and switches back if a member is downgraded.
 
-Messages that are sent before this version is known (``_BEFORE``) have the format of version 3 in every
-package.
+Messages that may be sent before the members have agreed on a version (``_BEFORE``) always use version 3.
 
 To introduce a version, add its format to ``FORMATS``. Remove the oldest version once every package from which
 an upgrade is supported speaks a newer one.
@@ -49,7 +48,7 @@ class Wire:
     """Encodes and decodes the messages of one member."""
 
     def __init__(self, package: str = "", formats: Mapping[int, Format] = FORMATS) -> None:
-        """``package`` is this node's package version. Other nodes show it if it is too old."""
+        """``package`` is this node's package version. Error messages on other nodes may show it."""
         self.package = package
         self.speaks = min(formats), max(formats)
         self._formats = {GREETING: _GREETING_FORMAT, **formats}
@@ -82,7 +81,7 @@ class Wire:
         return None if data is None else spoken.decode(data)
 
     def decode_whole(self, frame: bytes) -> Message:
-        """Returns the message in ``frame``. Raises like ``decode``, also for a part of a message."""
+        """Returns the message in a single frame. Raises like ``decode``, and also if it is incomplete."""
         return self._format_of(frame).decode(frames.whole(frame))
 
     def _format_of(self, frame: bytes) -> Format:
@@ -99,7 +98,7 @@ def common(states: Mapping[int, State]) -> int:
 
 
 def outdated(states: Mapping[int, State]) -> str:
-    """Returns the sentence that says which nodes need which package, if there is no common version."""
+    """Returns the error message for members without a common version. It names the nodes to upgrade."""
     latest = max(states.values(), key=lambda state: (state.speaks, state.name))
     old = [state for _, state in sorted(states.items()) if state.speaks[1] < latest.speaks[0]]
     names = ", ".join(f"{state.name} (now {state.package or '0.1.0'})" for state in old)

@@ -13,7 +13,7 @@ from kvorum.store.protocol.view_change import REFUSE_AFTER, REJOIN_AFTER, TOGETH
 
 
 class Withdrawal:
-    """Whether this member has left the group for a while."""
+    """Takes this member out of the group temporarily, and lets it rejoin when its disk has caught up."""
 
     def __init__(self, state: MemberState, view_change: ViewChange) -> None:
         self._state = state

@@ -4,13 +4,13 @@ A task that waits for /dev/fuse needs one extra iteration of the event loop afte
 to hand over a lock, and an epoll update for each request. On a busy node, this costs more than the request
 itself.
 
-Here, a worker is a coroutine. It is resumed by the callback for a new request, or by the future that it
-awaits. So exactly one request is read for each that epoll reports. Reading /dev/fuse without a request would
-block the event loop.
+In this module, a worker is a plain coroutine. It is resumed by the callback for a new request, or by the
+future that it awaits. Each time epoll reports /dev/fuse as readable, exactly one worker reads one request.
+This matters because a read without a pending request would block the event loop.
 
 ``install`` replaces the parts of pyfuse3's asyncio layer that are involved: the wait for a request, its lock,
-and the nursery in which workers run. Handlers may await futures, and so locks and events, but nothing that
-needs a task (such as ``asyncio.timeout``).
+and the nursery in which workers run. Handlers may await futures, locks and events. They must not use anything
+that needs a task, such as ``asyncio.timeout``.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class _Name:
 
 
 class _NoLock:
-    """Replaces the lock. Workers don't need one, since each request resumes one of them."""
+    """A no-op replacement for pyfuse3's lock, which is not needed: each request resumes only one worker."""
 
     async def __aenter__(self) -> None:
         return
@@ -132,7 +132,7 @@ class FuseWorkers:
             raise pyfuse3.asyncio.ClosedResourceError
 
     def notify_closing(self, _fd: int) -> None:
-        """Wake all idle workers, which then end. Busy ones end when they would wait again."""
+        """Wake all idle workers, which then end. Busy workers end after their current request."""
         self._closing = True
         self._watch_no_more()
         idle, self._idle = self._idle, []

@@ -1,8 +1,8 @@
 """Lets the kernel sync the journal, without a thread. A single change takes 10 % less time.
 
-The kernel does the work (io_submit(2) with IOCB_CMD_FDSYNC, Linux 4.18 and later) and signals an eventfd. So
-no thread has to wake up for a write, which on a busy machine takes longer than the sync itself. Where the
-kernel does not support this, a thread is used.
+The kernel does the work (io_submit(2) with IOCB_CMD_FDSYNC, Linux 4.18 and later) and signals an eventfd.
+This avoids waking a thread for each write: on a busy machine, the wake-up takes longer than the sync itself.
+Where the kernel does not support this, a thread is used.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class _Event(ctypes.Structure):
 
 
 def flusher() -> Flusher:
-    """Returns the kernel's flusher if it is supported, else a thread."""
+    """Returns a ``KernelFlusher`` if the kernel supports it, else a ``ThreadFlusher``."""
     try:
         return KernelFlusher()
     except OSError as error:
