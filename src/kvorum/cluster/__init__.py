@@ -1,6 +1,6 @@
 """Creates, joins and changes a cluster, issues its certificates, and explains its quorum.
 
-Names are loaded when they are first used, because ``pvecm status`` needs few of them.
+The exported names are imported lazily, because ``pvecm status`` needs few of them.
 """
 
 from typing import TYPE_CHECKING

@@ -1,6 +1,7 @@
-"""Checks whether a node may create or join a cluster. Both the new and the admitting node use it. Pure.
+"""Checks whether a node may create or join a cluster. Pure.
 
-Each function returns all refusals at once, as sentences. An empty list means that nothing forbids it.
+Both the joining node and the admitting node run these checks. Each function returns all reasons for a refusal
+at once, as sentences. An empty list means that the checks have passed.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ class HostFacts:
     configuration_present: bool
     corosync_running: bool
     guests: tuple[str, ...] = ()
-    """The guests on the node, as ``VM 100``."""
+    """The node's guests, each in a form such as ``VM 100``."""
     running: tuple[str, ...] = ()
     """The vmids of the guests that are running."""
 
@@ -41,10 +42,10 @@ class Admission:
     votes: int | None = None
     force: bool = False
     address: str | None = None
-    """The address that the request came from or named. It is used for link 0 if the request has no links."""
+    """The node's address for link 0 if ``links`` is empty: ``new_node_ip``, or else the request's source."""
     api_version: int | None = None
     brought: str | None = None
-    """The node's guests and storages (``guest_import``)."""
+    """The guests and storages that the node brings into the cluster, as JSON (``GuestImport.text``)."""
     withdrawal: str | None = None
     """The secret with which the node can withdraw its join, that is, remove itself from the node list."""
 
@@ -84,7 +85,11 @@ def join_refusals(facts: HostFacts, links: Mapping[int, Link], *, keep_guests: b
 
 
 def clock_refusals(peer: str, ahead_s: float | None) -> list[str]:
-    """Returns why the node can't join if its clock is off: tickets and logs would have wrong times."""
+    """Returns a refusal if this node's clock differs from the peer's by more than ``CLOCK_APART_S``.
+
+    Tickets and logs would otherwise have wrong times. ``ahead_s`` is how far the peer's clock is ahead, or
+    ``None`` if that is unknown.
+    """
     if ahead_s is None or abs(ahead_s) <= CLOCK_APART_S:
         return []
     way = "behind" if ahead_s > 0 else "ahead of"
@@ -168,7 +173,10 @@ def links_needed(links: Collection[int]) -> str:
 
 
 def address_refusals(rings: Mapping[str, Mapping[int, str]], given: Mapping[int, str]) -> list[str]:
-    """Returns a refusal for each given address that another node has. ``rings`` has them by node and link."""
+    """Returns a refusal for each address in ``given`` that another node already uses.
+
+    ``rings`` maps the name of each other node to its addresses by link number.
+    """
     return [
         f"link {link}: address '{address}' is already used by node '{name}'"
         for name, ring in rings.items()

@@ -1,8 +1,9 @@
 """Makes the cluster's certificate authority and the nodes' certificates (X.509, RFC 5280).
 
-Both use ECDSA P-256: making a key takes a millisecond (RSA: up to a second on a small machine), a handshake
-costs the server a tenth as much as with RSA, and every TLS 1.2 client supports it. The key that signs tickets
-stays RSA, because their format requires it. Pure except for randomness.
+All certificates use ECDSA P-256: generating a key takes a millisecond (RSA: up to a second on a small
+machine), a handshake costs the server a tenth as much as with RSA, and every TLS 1.2 client supports it. The
+key that signs tickets stays RSA, because the ticket format requires RSA. The module is pure, except that it
+uses random numbers.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ class Pair:
 
 
 def make_authority(now: datetime.datetime) -> Pair:
-    """Returns a new authority for one cluster. A random part of its name distinguishes it from others."""
+    """Returns a new certificate authority (CA). A random part makes its name unique to the cluster."""
     key = ec.generate_private_key(ec.SECP256R1())
     serial = x509.random_serial_number()
     name = _name("Kvorum Cluster CA", f"{serial:x}"[:16])
@@ -57,7 +58,7 @@ def make_authority(now: datetime.datetime) -> Pair:
 def make_node(
     authority: Pair, node: str, fqdn: str, addresses: Sequence[str], now: datetime.datetime
 ) -> Pair:
-    """Returns a node's certificate, for servers and clients, with all names and addresses of the node."""
+    """Returns a new TLS server and client certificate for a node, valid for all its names and addresses."""
     key = ec.generate_private_key(ec.SECP256R1())
     issuer, issuer_key = _certificate(authority.certificate), _private(authority.key)
     subject = _name(fqdn or node, "Kvorum Node")
@@ -78,7 +79,7 @@ def make_node(
 
 
 def renewed(authority: Pair, node: str, present: bytes, now: datetime.datetime) -> Pair:
-    """Returns a new certificate and key for a node, with the names and addresses of the present one."""
+    """Returns a new certificate and key for a node, with the names and addresses of its old certificate."""
     try:
         names = _certificate(present).extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except (CertificateError, ValueError, x509.ExtensionNotFound):
@@ -122,7 +123,7 @@ def colons(digest: bytes) -> str:
 
 
 def make_rsa(bits: int = 2048) -> Pair:
-    """Returns a new RSA key for tickets: ``certificate`` holds its public key, PEM."""
+    """Returns a new RSA key for signing tickets. The field ``certificate`` holds the public key (PEM)."""
     key = rsa.generate_private_key(public_exponent=65537, key_size=bits)
     public = key.public_key().public_bytes(
         serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo
@@ -131,7 +132,7 @@ def make_rsa(bits: int = 2048) -> Pair:
 
 
 def public_of(private: bytes) -> bytes:
-    """Returns the public key of a private one, both PEM."""
+    """Returns the public key that belongs to a private key. Both are in PEM format."""
     return (
         _private(private)
         .public_key()

@@ -23,9 +23,10 @@ MOST_IN_A_ROW = 5
 def taken_in(
     stored: Configuration | None, runs: Configuration, removed: Collection[str]
 ) -> Configuration | None:
-    """Returns what to write to the store if all present nodes run ``runs``, or ``None`` for no change.
+    """Returns the corosync.conf that the store should adopt, or ``None`` if the store needs no change.
 
-    ``stored`` is ``None`` if the store's text can't be read. ``removed`` has the names of removed nodes.
+    ``runs`` is the configuration that Corosync runs on all present nodes. ``stored`` is the store's
+    configuration, or ``None`` if its text can't be parsed. ``removed`` contains the names of removed nodes.
     """
     if stored is None:
         return runs
@@ -41,9 +42,11 @@ def taken_in(
 
 
 def given_back(runs: Configuration, refused: Configuration) -> Configuration | None:
-    """Returns the replacement for a version that Corosync refused, or ``None`` if it only removed nodes.
+    """Returns the configuration that replaces a version that Corosync refused.
 
-    A removed node is not listed again, because the others would wait for its votes.
+    The replacement is the running configuration with a higher version number, and without the nodes that the
+    refused version removed: the other nodes would otherwise wait for their votes. Returns ``None`` if the
+    refused version only removed nodes.
     """
     gone = [node.name for node in runs.nodes if refused.node(node.name) is None]
     kept = without(runs, gone).with_version(refused.config_version + 1)
@@ -65,14 +68,16 @@ class Written:
     in_a_row: int
 
     def text(self) -> bytes:
-        """Returns the entry in the form in which it is published."""
+        """Returns the entry as it is published in the store: ``VERSION COUNT``."""
         return f"{self.version} {self.in_a_row}".encode()
 
     @classmethod
     def next(cls, stored: int, new: int, published: Mapping[str, bytes]) -> Written | None:
-        """Returns the entry for version ``new``, which replaces ``stored``, or ``None`` at the limit.
+        """Returns the entry to publish when version ``new`` automatically replaces version ``stored``.
 
-        ``published`` has each node's last entry. If none of them names the stored version, an admin wrote it.
+        Returns ``None`` if ``MOST_IN_A_ROW`` automatic versions have already been written in a row.
+        ``published`` maps each node to its last entry. If no entry names the stored version, an admin wrote
+        that version, and the count starts again.
         """
         counts = [0]
         for value in published.values():

@@ -27,7 +27,7 @@ from kvorum.store import Store
 STARTS_MOST = 6
 """The number of attempts to start Corosync with a version that it has not run yet."""
 CUT_OFF_S = 10.0
-"""Seconds without quorum after which a node asks its peers for their version although its Corosync runs."""
+"""Seconds without quorum after which a node whose Corosync runs asks its peers for a newer corosync.conf."""
 ASK_S = 3.0
 ASKED = "/kvorum/cluster/configuration"
 _logger = logging.getLogger(__name__)
@@ -45,7 +45,7 @@ class Followed(Protocol):
         ...
 
     def take(self, configuration: Configuration) -> None:
-        """Write another node's version to disk, for Corosync to start with."""
+        """Write another node's corosync.conf to disk, so that Corosync uses it at its next start."""
         ...
 
 
@@ -64,11 +64,11 @@ class CatchingUp:
         self._store, self._host, self._corosync, self._peers = store, host, corosync, peers
         self._changing, self._followed = changing, followed
         self._starts = (0, 0)
-        """A version, and how often Corosync was started with it."""
+        """The last version on trial that Corosync was restarted with, and the number of those restarts."""
         self._quorate_at = time.monotonic()
 
     def aside(self) -> bool:
-        """Returns whether the others have removed this node from the list to change its address."""
+        """Returns whether this node is temporarily removed from corosync.conf for an address change."""
         under, file = self._store.read(LINK_CHANGE), self._store.read(CONFIGURATION)
         if under is None or file is None or (own := self._followed.in_force()) is None:
             return False
@@ -80,7 +80,7 @@ class CatchingUp:
         return newer and stands_aside(change, self._store.node, now)
 
     async def stand_aside(self) -> None:
-        """Stop Corosync if this node's address is being changed: the others must not see the old one."""
+        """Stop Corosync while this node's address is being changed, so that no peer sees the old address."""
         if not self.aside() or self._changing():
             return
         if await asyncio.to_thread(self._corosync.version) is None:
@@ -94,16 +94,16 @@ class CatchingUp:
             _logger.error("corosync.conf: %s", error)
 
     def _cut_off(self) -> bool:
-        """Returns whether Corosync has had no quorum for ``CUT_OFF_S``, so others may have a new version."""
+        """Returns whether this node has had no quorum for ``CUT_OFF_S``, and so may have missed a version."""
         if self._store.membership.quorate:
             self._quorate_at = time.monotonic()
         return time.monotonic() - self._quorate_at >= CUT_OFF_S
 
     async def catch_up(self) -> None:
-        """Fetch a newer version from a peer and start Corosync again, if it exited with an outdated one.
+        """Fetch a newer corosync.conf from a peer, and restart Corosync with it.
 
-        A node whose Corosync runs but has no quorum does the same: the others may expect it at another
-        address.
+        This is needed if Corosync has exited because its version is outdated. It is also tried if Corosync
+        runs without quorum, because the other nodes may expect this node at another address.
         """
         cut_off = self._cut_off()
         if self._peers is None or not self._host.authkey.exists() or self._changing():
@@ -154,7 +154,7 @@ class CatchingUp:
         return best
 
     def _untried(self, own: Configuration) -> bool:
-        """Returns whether the version is new from the store, and Corosync may still be started with it."""
+        """Returns whether the version is on trial, and has had fewer than ``STARTS_MOST`` start attempts."""
         return self._followed.on_trial(own) and self._started(own) < STARTS_MOST
 
     def _started(self, own: Configuration) -> int:

@@ -1,6 +1,6 @@
 """Decides whether to keep a new corosync.conf, or to roll it back because it cost the quorum. Pure.
 
-Each node decides by what it sees of its own partition, and all nodes of a partition see the same. A node
+Each node decides on its own, but all nodes of a partition see the same members and so decide alike. A node
 rolls a version back only if the present nodes lack a majority by the new votes and had one by the old votes.
 That is safe: any majority by the old votes shares a node with any majority by the new votes
 (``kvorum.corosync.judgement``), so no other partition can have continued with the new version.
@@ -19,19 +19,28 @@ from kvorum.corosync import Configuration
 COME_BACK_S = 20.0
 """Seconds in which the cluster has to become quorate."""
 JOIN_S = 90.0
-"""The same limit while a node joins. That node starts its Corosync in this time, or withdraws if it can't."""
+"""Seconds in which the cluster has to become quorate after a new version has added a node.
+
+Within this time, the new node either starts its Corosync or withdraws its join.
+"""
 SETTLE_S = 5.0
-"""Seconds of quorum that confirm a version. A node that died at the reload is noticed within this time."""
+"""Seconds after the reload from which a version is confirmed, provided that the cluster has quorum.
+
+Within this time, Corosync notices a node that died during the reload.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Trial:
-    """A running version that is not confirmed yet, and the text that it replaced."""
+    """A new, unconfirmed version of corosync.conf, and the text that it replaced (``before``)."""
 
     version: int
     before: str
     taken_back: bool = False
-    """True after the rollback. ``version`` then has the text ``before``, but the store lacks that version."""
+    """Whether the rollback has happened on this node, but may not be in the store yet.
+
+    If so, ``version`` is the new version number of the restored text ``before``.
+    """
     patience_s: float = COME_BACK_S
     """Seconds in which the cluster has to become quorate."""
 
@@ -44,11 +53,11 @@ class Seen:
     """The config_version that Corosync runs, or ``None`` if Corosync is not running."""
     quorate: bool = False
     present: frozenset[int] = frozenset()
-    """The node ids of the partition."""
+    """The ids of the nodes in this node's partition."""
 
 
 class Verdict(Enum):
-    """The decision about a trial."""
+    """Whether to keep a version that is on trial, roll it back, or wait longer."""
 
     WAIT = "wait"
     KEEP = "keep"
@@ -56,7 +65,10 @@ class Verdict(Enum):
 
 
 def decide(trial: Trial, seen: Seen, waited_s: float) -> Verdict:
-    """Returns the verdict on a trial. ``waited_s`` counts from the reload or from the daemon's restart."""
+    """Returns whether to keep the version on trial, roll it back, or wait.
+
+    ``waited_s`` is the time since the reload, or since the daemon's restart if that was later.
+    """
     if trial.taken_back or seen.version is None or seen.version < trial.version:
         return Verdict.WAIT
     if seen.version > trial.version:
@@ -79,7 +91,7 @@ def had_majority(text: str, present: frozenset[int]) -> bool:
 
 
 def taken_back(trial: Trial) -> tuple[str, Trial]:
-    """Returns the restored text, and the trial that records it."""
+    """Returns the old corosync.conf with a new version number, and the trial marked as rolled back."""
     version = trial.version + 1
     return Configuration.read(trial.before).with_version(version).text, replace(
         trial, version=version, taken_back=True

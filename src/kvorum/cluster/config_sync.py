@@ -70,11 +70,11 @@ class CorosyncConfiguration:
         changing: Callable[[], bool] = lambda: False,
         corosync: LocalCorosync | None = None,
     ) -> None:
-        """``journal`` is the file in which the trial survives a restart of the daemon.
+        """Load the trial that an earlier run of the daemon saved in the file ``journal``, if there is one.
 
-        ``peers`` are asked for versions that this node has missed. ``note`` writes a sentence to the
-        cluster's log. ``changing`` says whether this node is creating, joining or leaving a cluster: then
-        only that change stops and starts Corosync.
+        ``peers`` is used to fetch versions that this node has missed. ``note`` writes a sentence to the
+        cluster's log. ``changing`` returns whether this node is creating, joining or leaving a cluster.
+        During such a change, this object does not stop or start Corosync to catch up.
         """
         self._store = store
         self._host = host
@@ -86,7 +86,7 @@ class CorosyncConfiguration:
         self._since = time.monotonic()
         self.catching_up = CatchingUp(store, host, self._corosync, peers, changing, self)
         self._refused = b""
-        """A text that Corosync refused. It is not tried again."""
+        """The last text of corosync.conf that Corosync refused. This node does not apply that text again."""
 
     @classmethod
     def of(
@@ -139,8 +139,8 @@ class CorosyncConfiguration:
     async def _await_acknowledgement(self) -> None:
         """Wait until the change is on every node's disk, so that the client that made it gets its answer.
 
-        The store shows the change earlier than that. If the change adds a node, the reload may cost the
-        quorum, and the store can't answer without quorum.
+        A change is visible in the store before all nodes have saved it. If the change adds a node, an early
+        reload could end the quorum, and without quorum the store can't answer the client.
         """
         try:
             await self._store.transact((), who="corosync.conf follows")
@@ -168,25 +168,27 @@ class CorosyncConfiguration:
             await self._store.publish(RUNS_KEY, running.mark().encode(), ttl=3 * TELL_EVERY_S)
 
     def apply(self) -> bool:
-        """Write and reload a newer configuration from the store. Returns whether there was one.
+        """Write a newer configuration from the store to disk, and reload Corosync.
 
-        Raises ``KvorumError`` if it is refused; the running one then stays.
+        Returns whether there was a newer configuration. Raises ``KvorumError`` if the new configuration is
+        refused; Corosync then keeps the old one.
         """
         staged = self.stage()
         return self._reload_if_behind() or staged is not None
 
     def stage(self) -> int | None:
-        """Write a newer configuration from the store to disk, on trial. Returns its version.
+        """Write a newer configuration from the store to disk, and start its trial.
 
-        This is only for a node that is already in a cluster: create and join write the first configuration
-        themselves. Raises ``KvorumError`` if it is refused; the running one then stays.
+        Returns the new config_version, or ``None`` if nothing was written. Does nothing on a node that is not
+        in a cluster yet, because create and join write the first configuration themselves. Raises
+        ``KvorumError`` if the new configuration is refused; Corosync then keeps the old one.
         """
         file = self._store.read(CONFIGURATION)
         if file is None or not self._host.configuration.exists() or file.data == self._refused:
             return None
         old, new = self.in_force(), Configuration.read(file.text)
         if old is not None and new.config_version <= old.config_version:
-            return None  # ``take_in`` handles this
+            return None  # ``take_in`` handles a store whose version is not newer
         if old is not None and any(moved(old, new)):
             raise AddressMoved(new)
         judgement = judge(old, file.text, spread=True)
@@ -232,10 +234,11 @@ class CorosyncConfiguration:
             raise
 
     def _reload_if_behind(self) -> bool:
-        """Let Corosync reload the file on disk if it runs an older version, as after an interrupted reload.
+        """Reload Corosync if the file on disk is newer than the running version. Returns whether it reloaded.
 
-        This is done only for the store's text or one that was rolled back. An admin who edits the file on
-        disk restarts Corosync when all nodes have the new text.
+        This also completes an interrupted reload. The file is only reloaded if it came from the store or from
+        a rollback. A file that an admin has edited is left alone: the admin restarts Corosync when all nodes
+        have the new text.
         """
         local, running = self.local(), self._corosync.version()
         if local is None or running is None or running >= local.config_version:
@@ -248,10 +251,10 @@ class CorosyncConfiguration:
         return True
 
     async def _refused_by_corosync(self) -> None:
-        """Write the running version to disk for the next start, unless the refused one only removed nodes.
+        """Restore the running configuration on disk and in the store, after Corosync has refused a reload.
 
-        The running version also replaces the refused one in the store. A version that only removed nodes
-        stays on disk and is reloaded again.
+        A refused version that only removed nodes is not replaced: it stays on disk, and the reload is tried
+        again.
         """
         trial, refused = self._trial, self.local()
         if trial is None or refused is None or refused.config_version != trial.version or trial.taken_back:
@@ -263,7 +266,7 @@ class CorosyncConfiguration:
             await self._give_back(refused)
 
     async def _give_back(self, refused: Configuration) -> None:
-        """Replace a version in the store that Corosync refuses with the running one."""
+        """Write the running configuration to the store, in place of a version that Corosync refuses."""
         runs, file = await asyncio.to_thread(self.in_force), self._store.read(CONFIGURATION)
         better = given_back(runs, refused) if runs is not None else None
         if better is None or file is None or file.text != refused.text:
@@ -301,9 +304,9 @@ class CorosyncConfiguration:
             _logger.warning("corosync.conf: %s", error)
 
     async def _join_the_others(self, stored: Configuration, runs: Running, others: list[str]) -> None:
-        """Apply the store's version if Corosync runs a different text of the same version on this node only.
+        """Switch to the store's text if only this node runs a different text with the same version number.
 
-        This happens if an admin edits the file on this node only while the cluster changes it too.
+        This happens if an admin edits the file on this node while the cluster changes it too.
         """
         theirs = Running.of(stored)
         if runs == theirs or not all(self._runs_too(node, theirs) for node in others):
@@ -320,7 +323,10 @@ class CorosyncConfiguration:
             await self._host.restart_corosync()
 
     def _runs_too(self, node: str, runs: Running) -> bool:
-        """Returns whether a node runs the same configuration. An older Kvorum only publishes the version."""
+        """Returns whether another node's Corosync runs the configuration ``runs``.
+
+        If the node has an older Kvorum that publishes no digest, only the version numbers are compared.
+        """
         mark = self._store.published(RUNS_KEY).get(node)
         if mark is not None:
             return mark.decode("ascii", "replace") == runs.mark()
@@ -365,7 +371,10 @@ class CorosyncConfiguration:
         self._reload_if_behind()
 
     async def _bring_to_store(self, trial: Trial) -> None:
-        """Write the running version to the store when possible. Another node may have done it already."""
+        """Write the restored configuration to the store after a rollback, as soon as there is quorum.
+
+        Nothing is written if another node has already done so.
+        """
         await asyncio.to_thread(self._reload_if_behind)
         file, local = self._store.read(CONFIGURATION), self.local()
         if not self._store.membership.quorate or file is None or local is None:
@@ -390,7 +399,7 @@ class CorosyncConfiguration:
         return self._trial is not None and self._trial.version == configuration.config_version
 
     def take(self, configuration: Configuration) -> None:
-        """Write another node's version to disk, for Corosync to start with."""
+        """Write another node's corosync.conf to disk, so that Corosync uses it at its next start."""
         self._host.write_configuration(configuration.text)
         self._end()
 
@@ -417,7 +426,7 @@ class CorosyncConfiguration:
 
 
 async def _logging_errors(*steps: Callable[[], Awaitable[None]]) -> None:
-    """Run each step, also if an earlier one has failed."""
+    """Run each step and log its error, if any. A failed step does not stop the later ones."""
     for step in steps:
         try:
             await step()

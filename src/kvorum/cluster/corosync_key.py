@@ -25,7 +25,7 @@ KEY = "priv/corosync-authkey.next"
 COPY = "/kvorum/nodes/{node}/corosync-key"
 
 Followed = Callable[[Store, int], Awaitable[list[str]]]
-"""Waits until all nodes run a version of corosync.conf; returns those that don't."""
+"""A function that waits until all nodes run a version of corosync.conf, and returns the nodes that don't."""
 
 
 async def renew_corosync_key(
@@ -50,7 +50,11 @@ async def renew_corosync_key(
 
 
 def copy_key(store: Store, host: Host, step: str) -> None:
-    """Do this node's part of a step: ``stage`` or ``adopt``. Raises ``KvorumError`` if there is no key."""
+    """Copy the new key on this node, as one step of the renewal.
+
+    The step ``stage`` copies the key from the store to ``authkey.next``, and raises ``KvorumError`` if the
+    store has no new key. The step ``adopt`` copies ``authkey.next`` to ``authkey``.
+    """
     if step == "adopt":
         host.write_authkey(host.next_authkey.read_bytes())
         return

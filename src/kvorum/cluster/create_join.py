@@ -50,13 +50,13 @@ class Peer(Protocol):
         ...
 
     async def withdraw(self) -> None:
-        """Tell the peer that this node does not join after all."""
+        """Ask the peer to remove this node from its node list again, because the join has failed."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """The objects that the steps use."""
+    """The store, host, journal and locks with which this node creates, joins or leaves a cluster."""
 
     store: Store
     paths: Paths
@@ -66,9 +66,9 @@ class Cluster:
     changing: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Held while this node's create, join or leave is carried out, finished or undone."""
     begun: asyncio.Event = field(default_factory=asyncio.Event)
-    """Set when such a change begins."""
+    """Set when a create, join or leave begins on this node."""
     ended: asyncio.Event = field(default_factory=asyncio.Event)
-    """Set when such a change has ended, successfully or not. This triggers the cleanup."""
+    """Set when a create, join or leave has ended, successfully or not. The recovery then cleans up."""
 
 
 def cluster_on(store: Store, paths: Paths, host: Host | None = None) -> Cluster:
@@ -273,8 +273,8 @@ async def join(
 ) -> None:
     """Join the cluster. Raises ``SequenceFailed`` after a failed join was undone.
 
-    ``peer_notes`` has the peer's host, fingerprint and secret, to reach it again after a restart of the
-    daemon.
+    ``peer_notes`` contains the peer's host, its fingerprint, and the secret for a withdrawal. They are saved
+    in the journal, so that the daemon can reach the peer again after a restart.
     """
     notes = {"backup": cluster.host.new_backup(), **(peer_notes or {}), **page_certificate(cluster.store)}
     notes |= storage_secrets(cluster.store)

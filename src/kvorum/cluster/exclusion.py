@@ -1,6 +1,6 @@
-"""Explains from local files why this node is cut off: it was removed, or has lost its address.
+"""Explains why this node is cut off from its cluster: the node was removed, or has lost its address.
 
-It reads only files, so it also works if neither Corosync nor the daemons are running.
+The module asks neither Corosync nor the daemons, so it also works while they are stopped.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from kvorum.store.group.membership import REMOVED
 
 
 def removal(paths: Paths) -> str:
-    """Returns why this node was removed from its cluster, or an empty text."""
+    """Returns the message about this node's removal from its cluster, or "" if it was not removed."""
     try:
         return paths.database.with_name(REMOVED).read_text().strip()
     except (OSError, UnicodeDecodeError):
@@ -33,9 +33,10 @@ def missing_address(paths: Paths, node: str) -> str:
 
 
 def not_here(configuration: Configuration, node: str, here: Collection[str]) -> str:
-    """Returns a sentence about the node's configured addresses that are missing in ``here``. Pure.
+    """Returns a message if one of the node's addresses in corosync.conf is not in ``here``, else "". Pure.
 
-    ``here`` has the addresses of the node's interfaces. Host names are skipped, because Corosync checks them.
+    ``here`` contains the addresses of the node's interfaces. Host names in corosync.conf are skipped, because
+    Corosync checks them.
     """
     listed = configuration.node(node)
     if listed is None:
@@ -56,7 +57,7 @@ def not_here(configuration: Configuration, node: str, here: Collection[str]) -> 
 
 
 def by_hand(paths: Paths, runs: int) -> str:
-    """Returns a sentence if Corosync here runs a newer version than the store has, or an empty text."""
+    """Returns advice if ``runs``, the version that Corosync runs here, is newer than the store's, else ""."""
     try:
         stored = Configuration.read((paths.etc_pve / "corosync.conf").read_text()).config_version
     except (OSError, UnicodeDecodeError, DocumentError):

@@ -1,6 +1,6 @@
 """Adds a joining node's guests, and the storages that the cluster does not have yet, to the cluster.
 
-This happens in the same transaction that lists the node, so either all of it is added or nothing.
+They are added in the transaction that adds the node to corosync.conf, so a partial import is impossible.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ MOST_BYTES = 1 << 20
 
 @dataclass(frozen=True, slots=True)
 class GuestImport:
-    """A joining node's guests (vmid to configuration) and its storage.cfg."""
+    """The data that a joining node brings along: its guests' configurations by vmid, and its storage.cfg."""
 
     guests: Mapping[str, str] = field(default_factory=dict)
     storages: str = ""
@@ -39,7 +39,7 @@ class GuestImport:
 
 
 def read_import(text: str | None) -> GuestImport:
-    """Parse what a node sent; raises ``ValueError`` with a sentence."""
+    """Parse the JSON that a joining node sent. Raises ``ValueError`` with a message for the user."""
     if text is None:
         return GuestImport()
     try:
@@ -105,7 +105,11 @@ def with_storages(cluster: str, brought: GuestImport, node: str) -> tuple[str, l
 
 
 def left_behind(cluster: str, own: str, node: str) -> list[str]:
-    """Returns a sentence for each storage that only the node had, with the command that adds it again."""
+    """Returns a message for each of the node's storages that the cluster lacks after the join.
+
+    Each message includes the command that adds the storage again. ``cluster`` and ``own`` are the texts of
+    storage.cfg of the cluster and of the node.
+    """
     known = {entry.id for entry in StorageConfig.parse(cluster).entries}
     return [
         (
@@ -119,7 +123,7 @@ def left_behind(cluster: str, own: str, node: str) -> list[str]:
 
 
 def settings_left_behind(store: Store) -> list[str]:
-    """Returns a sentence each for the backup jobs, HA resources and pools that a join drops."""
+    """Returns messages that list this node's backup jobs, HA resources and pools, which a join discards."""
 
     def entries(path: str) -> tuple[sections.Section, ...]:
         file = store.read(path)

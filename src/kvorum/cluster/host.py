@@ -62,7 +62,8 @@ class Host:
     async def own_address(self) -> str:
         """Returns the local address that this node's name resolves to, or else the node's only address.
 
-        Raises ``KvorumError`` if there is neither.
+        Raises ``KvorumError`` if the name resolves to no local address and the node does not have exactly
+        one.
         """
         here = local_addresses()
         loop = asyncio.get_running_loop()
@@ -132,8 +133,9 @@ class Host:
     def set_database_aside(self, backup: str) -> None:
         """Move the store's database to ``backup`` and keep the last ten backups. The store must be stopped.
 
-        The database file itself is moved last. So if the backup already has it, any files at the original
-        place were created after the move, and are deleted. This makes it safe to repeat an interrupted move.
+        An interrupted call can be repeated, because the main database file is moved after its companion
+        files. If the backup already contains the main file, the move was complete. Any files at the original
+        place are then newer than the move, and are deleted.
         """
         target = Path(backup)
         target.mkdir(parents=True, exist_ok=True)
@@ -204,7 +206,7 @@ class Host:
             await systemd.restart(PROXY_UNIT)
 
     async def restart_ha(self) -> None:
-        """Restart those of HA's daemons that run, so that they use the node's new name."""
+        """Restart the HA daemons that are running, so that they use the node's new name."""
         for unit in HA_UNITS:
             if await self._active(unit):
                 async with Systemd() as systemd:

@@ -30,8 +30,8 @@ async def check_cluster(
 ) -> None:
     """Raise ``Conflict`` with all reasons why ``node`` can't join with the addresses ``own``.
 
-    ``secret`` is the secret of a join token. Without one, the connection must be logged in. With ``force``,
-    the cluster may already list a node with this name.
+    ``secret`` is the secret of a join token. If it is ``None``, ``remote`` must be logged in as root. With
+    ``force``, the cluster may already list a node with this name.
     """
     version, rows = await _information(remote, secret)
     refusals = clock_refusals(remote.host, remote.clock_ahead_s)
@@ -59,7 +59,7 @@ async def check_cluster(
 
 
 async def cluster_guests(remote: RemoteNode, node: str, secret: str | None) -> dict[str, str]:
-    """Returns the vmids of the cluster's guests, except those of ``node``, and the paths of their files."""
+    """Returns the configuration path of each guest in the cluster by vmid, except for guests on ``node``."""
     if secret is None:
         rows = await remote.call("GET", "/cluster/resources?type=vm")
         found = [(str(r.get("vmid")), str(r.get("node"))) for r in rows] if isinstance(rows, list) else []
@@ -71,7 +71,7 @@ async def cluster_guests(remote: RemoteNode, node: str, secret: str | None) -> d
 
 
 async def _information(remote: RemoteNode, secret: str | None) -> tuple[object, list[Mapping[str, object]]]:
-    """Returns the version of the cluster's join protocol, and the rows of its nodes."""
+    """Returns the version of the cluster's join protocol, and the cluster's node list as the API sends it."""
     if secret is None:
         version = await remote.call("GET", "/cluster/config/apiversion")
         information = await remote.call("GET", "/cluster/config/join")

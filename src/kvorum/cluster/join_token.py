@@ -25,9 +25,9 @@ FILE = "priv/join-tokens.json"
 PREFIX = "kvorum-join-"
 SECRET_BYTES = 16
 MOST = 100
-"""The number of tokens that are kept. The oldest are removed first."""
+"""The maximum number of tokens in the file. Beyond that, the oldest are removed."""
 KEPT_S = 86_400
-"""How long an expired token is kept, in seconds. An error can then say that it has expired."""
+"""Seconds for which an expired token is kept, so that an error can say "expired" instead of "not valid"."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +73,7 @@ class Kept:
     hash: str
     """SHA-256 of the secret. A random secret of this length needs no slower hash."""
     expires: int
-    """Unix seconds."""
+    """When the token expires, in Unix seconds."""
     by: str
     node: str = ""
     """The node that used the token."""
@@ -98,7 +98,7 @@ class Tokens:
         return json.dumps([asdict(row) for row in self.rows], indent=1) + "\n"
 
     def made(self, by: str, minutes: int, now: float, secret: str | None = None) -> tuple[Tokens, Kept, str]:
-        """Add a token. Returns the new list, the token's entry, and its secret, which is not kept."""
+        """Returns the tokens with one more, the new token's record, and its secret. Only a hash is stored."""
         secret = secret or new_secret()
         kept = Kept(secrets.token_hex(3), _hash(secret), int(now) + 60 * minutes, by)
         rows = [row for row in self.rows if row.expires > now - KEPT_S]
@@ -117,7 +117,11 @@ class Tokens:
         return Tokens(tuple(row for row in self.rows if row.node != node))
 
     def check(self, secret: str, now: float, node: str = "") -> Kept:
-        """Returns the token with this secret. Raises ``AuthenticationError`` if ``node`` can't use it."""
+        """Returns the token with this secret.
+
+        Raises ``AuthenticationError`` if the token is unknown, has expired, or was used by a node other than
+        ``node``.
+        """
         digest = _hash(secret)
         found = next((row for row in self.rows if hmac.compare_digest(row.hash, digest)), None)
         if found is None:
@@ -136,7 +140,7 @@ class Tokens:
         return found
 
     def check_open(self, secret: str, now: float) -> Kept:
-        """Like ``check``, but for a node that has not given its name yet, so a used token passes too."""
+        """Like ``check``, but also accepts a used token. This is for requests that carry no node name yet."""
         used = next((row.node for row in self.rows if hmac.compare_digest(row.hash, _hash(secret))), "")
         return self.check(secret, now, used)
 

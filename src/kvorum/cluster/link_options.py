@@ -14,14 +14,14 @@ PRIORITY_MAX = 255
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """A node's address on a link, and the link's priority if it was given."""
+    """A node's address on a link, and the link's priority if the user gave one."""
 
     address: str
     priority: int | None = None
 
     @classmethod
     def parse(cls, text: str) -> Link:
-        """Parse ``ADDR[,priority=N]``; raises ``ValueError`` with a sentence."""
+        """Parse ``ADDR[,priority=N]``. Raises ``ValueError`` with a message for the user."""
         values = property_string.parse(text, "address")
         if unknown := set(values) - {"address", "priority"}:
             raise ValueError(f"'{text}': '{min(unknown)}' is unknown; write ADDRESS[,priority=N]")

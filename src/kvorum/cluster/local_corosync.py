@@ -15,18 +15,18 @@ RELOAD_AGAIN_S = 0.05
 
 
 class NotNow(KvorumError):
-    """Corosync could not be asked to reload. It has not refused the configuration."""
+    """The reload failed because Corosync was busy or not running, not because the configuration is wrong."""
 
 
 class LocalCorosync:
     """Queries and controls this node's Corosync. All calls block while Corosync is frozen."""
 
     def version(self) -> int | None:
-        """Returns the config_version that Corosync runs, or ``None`` if it is not running."""
+        """Returns the config_version that Corosync runs, or ``None`` if Corosync is not running."""
         return running_version()
 
     def running(self) -> Running | None:
-        """Returns the version and the nodes that Corosync runs with, or ``None`` if it is not running."""
+        """Returns the version and node list that Corosync uses, or ``None`` if Corosync is not running."""
         try:
             with Cmap() as cmap:
                 version = int(cmap.text("totem.config_version", "0"))
@@ -46,7 +46,8 @@ class LocalCorosync:
     def reload(self) -> None:
         """Make Corosync reload its files, on all nodes at once.
 
-        Raises ``NotNow`` if Corosync could not be asked, and ``KvorumError`` if it refuses the file.
+        Raises ``NotNow`` if Corosync is busy or not running, and ``KvorumError`` if Corosync refuses the
+        file.
         """
         until = time.monotonic() + RELOAD_S
         while True:
@@ -65,7 +66,7 @@ class LocalCorosync:
 
 
 def running_version() -> int | None:
-    """Returns the config_version that this node's Corosync runs, or ``None`` if it is not running."""
+    """Returns the config_version that this node's Corosync runs, or ``None`` if Corosync is not running."""
     try:
         with Cmap() as cmap:
             return int(cmap.text("totem.config_version", "0"))

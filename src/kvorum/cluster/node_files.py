@@ -39,9 +39,9 @@ async def ensure_node_files(
 ) -> bool:
     """Create missing files, and renew this node's certificate if necessary. Returns whether anything changed.
 
-    ``new_certificate`` forces a renewal. Otherwise, the call is idempotent. If two nodes call this at once,
-    there is still only one authority, because each write expects that there is none yet. Raises ``NoQuorum``
-    if nothing can be changed, and ``Conflict`` if the store changed at every attempt.
+    ``new_certificate`` forces a renewal. Otherwise, the call is idempotent. Two nodes that call this at the
+    same time can't create two CAs, because the transaction fails if a CA already exists. Raises ``NoQuorum``
+    if the store is read-only, and ``Conflict`` if every attempt collided with another change.
     """
     here = list(addresses) if addresses is not None else local_addresses()
     name = fqdn if fqdn is not None else _fqdn(store.node)
@@ -60,7 +60,7 @@ async def ensure_node_files(
 
 
 def new_node_certificate(store: Store, node: str, addresses: Sequence[str], fqdn: str) -> Pair | None:
-    """Returns a certificate for a node under a new name, or ``None`` if there is no authority."""
+    """Returns a certificate and key for a node's new name, or ``None`` if the cluster has no CA."""
     certificate, key = store.read(CA), store.read(CA_KEY)
     if certificate is None or key is None:
         return None
@@ -68,9 +68,10 @@ def new_node_certificate(store: Store, node: str, addresses: Sequence[str], fqdn
 
 
 def trusting_nodes(store: Store) -> ssl.SSLContext | None:
-    """Returns a TLS context that accepts only the listed nodes' certificates, or ``None`` if there are none.
+    """Returns a TLS client context that accepts only the certificates of the cluster's current nodes.
 
-    Other certificates of the authority are refused, and so are those of removed nodes.
+    The context refuses other certificates that the cluster's CA has signed, such as those of removed nodes.
+    Returns ``None`` if no node has a certificate.
     """
     files = [store.read(f"nodes/{member.name}/pve-ssl.pem") for member in store.membership.members]
     texts = [file.text for file in files if file is not None]
@@ -98,13 +99,13 @@ def local_addresses() -> list[str]:
 
 
 def node_fingerprint(store: Store, node: str) -> str:
-    """Returns the SHA-256 fingerprint of the certificate of a node's web interface, or an empty text."""
+    """Returns the SHA-256 fingerprint of the certificate that a node's web interface uses, or "" if none."""
     file = store.read(f"nodes/{node}/{shown(store, node)}.pem")
     return certificates.fingerprint(file.data) if file else ""
 
 
 class _Draft:
-    """Operations that create missing files, and the expectation that they are still missing."""
+    """Collects the writes of one transaction. The transaction fails if one of the files changes first."""
 
     def __init__(self, store: Store) -> None:
         self.store = store

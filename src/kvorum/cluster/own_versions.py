@@ -1,6 +1,6 @@
 """Writes automatic versions of corosync.conf, such as rollbacks, to the store, and reports refused versions.
 
-The number of such versions in a row is limited (``config_adoption.Written``).
+Kvorum writes only a limited number of automatic versions in a row (``config_adoption.Written``).
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class OwnVersions:
         """``note`` writes a sentence to the cluster's log."""
         self._store, self._note = store, note
         self._noted, self._noted_with = b"", b""
-        """The last refusal, and the store's corosync.conf at that time."""
+        """The last refusal that went to the cluster's log, and the store's corosync.conf at that time."""
 
     async def replace(self, file: File, new: Configuration, why: str) -> None:
         """Replace a refused or rolled-back version in the store, and tell all nodes why."""

@@ -54,9 +54,9 @@ async def keep_page_certificate(store: Store, notes: Mapping[str, str]) -> None:
 
 
 async def take(store: Store, node: str, who: str) -> bool:
-    """Make a node's web interface use the cluster's certificate. Returns whether it used a former one.
+    """Delete a node's certificate from before its join, so that its web interface uses the cluster's.
 
-    Raises the errors of ``Store.transact``.
+    Returns whether there was such a certificate. Raises the errors of ``Store.transact``.
     """
     files = [store.read(f"nodes/{node}/{FORMER}.{end}") for end in ("pem", "key")]
     found = [file for file in files if file is not None]

@@ -21,7 +21,7 @@ class RemotePeer:
     def __init__(
         self, remote: RemoteNode, node: str, parameters: Mapping[str, str], secret: str | None = None
     ) -> None:
-        """``secret`` is the secret of a join token. Without one, the connection must be logged in."""
+        """``secret`` is the secret of a join token. If it is ``None``, ``remote`` must be logged in."""
         self._remote, self._node, self._parameters = remote, node, parameters
         self._secret = secret
 
@@ -49,7 +49,7 @@ class RemotePeer:
 
 
 class NotedPeer:
-    """The peer of an interrupted join, known from the journal. The connection is not logged in."""
+    """The admitting node of an interrupted join. Its address comes from the journal, and no login is used."""
 
     def __init__(self, node: str, notes: Mapping[str, str], port: int = PORT) -> None:
         self._node, self._notes, self._port = node, notes, port
@@ -59,7 +59,7 @@ class NotedPeer:
         raise KvorumError("the join was interrupted before the other node answered")
 
     async def withdraw(self) -> None:
-        """Remove this node from the list with the secret that came with the admission."""
+        """Ask the peer to remove this node from its node list. The join's secret replaces a login."""
         try:
             host, fingerprint = self._notes["host"], self._notes["fingerprint"]
             form = {"node": self._node, "secret": self._notes["secret"]}

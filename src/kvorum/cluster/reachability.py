@@ -1,8 +1,8 @@
 """Checks whether the cluster's nodes answer on every link, from the addresses that a new node will use.
 
-Corosync can't check this before the node is a member, and a link that never worked is only noticed when the
-other link fails. The check connects to the port of the web interface. A refused connection also shows that
-the node is reachable.
+Corosync can't test the links before the node is a member. Without this check, a broken link might go
+unnoticed until the other link fails. The check connects to the port of the web interface. A refused
+connection also shows that the node is reachable.
 """
 
 from __future__ import annotations

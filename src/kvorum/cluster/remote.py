@@ -43,10 +43,11 @@ async def peer_fingerprint(host: str, port: int = PORT, *, timeout: float = 10.0
 
 
 class RemoteNode:
-    """A connection, logged in as root@pam if there is a password. Use it as an async context manager.
+    """An API connection to a node of another cluster. Use it as an async context manager.
 
-    Raises ``Unreachable``, ``AuthenticationError`` for a wrong password, and ``KvorumError`` with the peer's
-    error or for an unexpected certificate.
+    If a password is given, the connection logs in as root@pam. Calls raise ``Unreachable`` if the node does
+    not answer, ``AuthenticationError`` for a wrong password, and ``KvorumError`` if the node answers with an
+    error or presents an unexpected certificate.
     """
 
     def __init__(self, host: str, password: str | None, fingerprint: str, *, port: int = PORT) -> None:
@@ -61,7 +62,7 @@ class RemoteNode:
         self._session: aiohttp.ClientSession | None = None
         self._headers: dict[str, str] = {}
         self.clock_ahead_s: float | None = None
-        """How far the peer's clock is ahead of this node's. ``None`` before its first answer."""
+        """Seconds by which the peer's clock is ahead of this node's, or ``None`` before the first answer."""
 
     async def __aenter__(self) -> Self:
         connector = aiohttp.TCPConnector(socket_factory=_watched)
@@ -121,9 +122,10 @@ class RemoteNode:
 
 
 def _watched(info: aiohttp.AddrInfoType) -> socket.socket:
-    """Returns a socket that closes some time after its peer has disappeared (tcp(7)).
+    """Returns a socket with TCP keepalive, which fails when its peer is silent for ``GONE_S`` (tcp(7)).
 
-    A peer that lost its power sends nothing, not even a reset, so a caller would wait for the whole timeout.
+    A peer that has lost power sends nothing, not even a reset. Without keepalive, a caller would wait for the
+    whole timeout.
     """
     family, kind, protocol, _, _ = info
     made = socket.socket(family, kind, protocol)

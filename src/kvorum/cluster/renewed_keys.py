@@ -1,4 +1,4 @@
-"""Renews the keys of the whole cluster: those that sign logins, and those of the certificates.
+"""Renews the cluster's keys: the keys that sign login tickets, the CA's key, and the nodes' keys.
 
 Every node has all these keys, so anyone with a retired node or a stolen disk could forge tickets for root.
 One transaction changes all keys, and the daemons use them from the next connection on. ``corosync_key``

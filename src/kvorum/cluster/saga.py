@@ -1,4 +1,4 @@
-"""Carries out a change of several steps, which is either completed or undone.
+"""Runs a change that consists of several steps (a saga), so that the change is either completed or undone.
 
 Invariant: the journal always names each step that may have had an effect. If a step fails or the daemon dies
 before the plan's commit point, all begun steps are undone, the last one first. After the commit point, the
@@ -32,7 +32,7 @@ class Unfinished(KvorumError):
 
 @dataclass(frozen=True, slots=True)
 class Step(Generic[C]):
-    """One step with its actions. The journal identifies it by its name."""
+    """One step of a plan, with its action and an optional undo action. The journal records it by name."""
 
     name: str
     do: Callable[[C], Awaitable[None]]
@@ -41,7 +41,10 @@ class Step(Generic[C]):
 
 @dataclass(frozen=True, slots=True)
 class Plan(Generic[C]):
-    """A sequence of steps, each of which takes a ``C``. From the step ``commit`` on, nothing is undone."""
+    """A sequence of steps whose actions take an object of type ``C``.
+
+    Once the plan has reached the step named ``commit``, nothing is undone any more.
+    """
 
     kind: str
     actions: tuple[Step[C], ...]
@@ -60,7 +63,7 @@ class Plan(Generic[C]):
 
 @dataclass(frozen=True, slots=True)
 class State:
-    """The progress of a plan. ``begun`` has every step that may have had an effect, in order."""
+    """The progress of a plan. ``begun`` lists every step that may have had an effect, in order."""
 
     begun: tuple[str, ...] = ()
     finished: tuple[str, ...] = ()
@@ -108,7 +111,10 @@ def committed(plan: Plan[C], state: State) -> bool:
 
 
 def interrupted(plan: Plan[C], state: State, reason: str) -> State:
-    """Returns the state to continue from after an interruption: forward if committed, else back."""
+    """Returns the state in which an interrupted plan resumes.
+
+    A committed plan continues unchanged. Any other plan is marked as failed, so that its steps are undone.
+    """
     return state if committed(plan, state) or state.failure else replace(state, failure=reason)
 
 
@@ -116,7 +122,7 @@ class Change(msgspec.Struct, frozen=True):
     """The record of a plan on disk. Fields may only be added, because a later Kvorum must read it."""
 
     kind: str
-    """The plan's kind."""
+    """The kind of the plan, such as ``create`` or ``join``."""
     state: State
     notes: dict[str, str]
     """The values that the steps record for later steps and for recovery. They may include secret keys."""
@@ -131,7 +137,7 @@ class Journal:
     def load(self) -> tuple[str, State, dict[str, str]] | None:
         """Returns the unfinished plan's kind, its state and its notes, or ``None``.
 
-        Raises ``Unreadable``.
+        Raises ``Unreadable`` if the journal can't be read.
         """
         found = self._intent.read()
         return (found.kind, found.state, found.notes) if found is not None else None
@@ -205,7 +211,7 @@ async def carry_out(
 
 
 async def _undo(step: Step[C], upon: C, log: Callable[[str], None]) -> str:
-    """Undo one step. A failure is logged and returned, and does not stop the others."""
+    """Undo one step. Returns "" on success, else a message. Errors are logged instead of raised."""
     if step.undo is None:
         return ""
     log(f"undo: {step.name}")

@@ -1,4 +1,4 @@
-"""Starts the cluster's background work: it follows the configuration, and finishes interrupted changes."""
+"""Runs the cluster's background work, such as applying corosync.conf and finishing interrupted changes."""
 
 from __future__ import annotations
 

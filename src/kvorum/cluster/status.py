@@ -1,7 +1,7 @@
 """Implements ``pvecm status`` and ``pvecm nodes`` by asking this node's Corosync directly.
 
-They work if no daemon of Kvorum is running. The module imports little, because these commands have to be
-fast.
+Both commands work even if no daemon of Kvorum is running. The module imports little, because these commands
+have to be fast.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ class StatusNode:
 
 @dataclass(frozen=True, slots=True)
 class ClusterView:
-    """Everything that the two commands print."""
+    """The state of Corosync that ``pvecm status`` and ``pvecm nodes`` print."""
 
     cluster_name: str
     config_version: str
@@ -111,7 +111,7 @@ def nodes_text() -> str:
 
 
 def _look_or_say_why() -> ClusterView:
-    """Like ``look``, but if Corosync is stopped and this node has lost its address, the error says so."""
+    """Like ``look``, but if Corosync is stopped, the error also names any address that this node lost."""
     try:
         return look()
     except CorosyncGone as error:
@@ -133,7 +133,7 @@ def _missing_address() -> str:
 
 
 def look() -> ClusterView:
-    """Ask this node's Corosync. Raises ``CorosyncGone`` if it is not running."""
+    """Returns the cluster's state as the local Corosync sees it. Raises ``CorosyncGone`` if that is down."""
     seen: list[tuple[RingId, tuple[int, ...]]] = []
     with (
         Cmap() as cmap,
@@ -179,10 +179,11 @@ def explain_view(view: ClusterView, store: StoreAccess | None = None) -> Explana
 
 
 def store_word(etc_pve: Path, wait_s: float = STORE_S) -> tuple[StoreAccess, bool, dict[str, str], list[str]]:
-    """Returns the store's state, whether HA manages anything, the refused edits, and all nodes' warnings.
+    """Reads from /etc/pve what ``pvecm status`` shows in addition to Corosync's state.
 
-    One of the warnings is about nodes that run different versions of Kvorum. If the store hangs, the call
-    returns after ``wait_s``.
+    Returns a tuple: whether the store is writable (and why not), whether HA has resources, the reason for
+    each refused edit of corosync.conf by node, and the warnings of all nodes. The warnings also say if nodes
+    run different versions of Kvorum. If the store hangs, the call returns after ``wait_s``.
     """
     read: list[tuple[bytes, bool, NodeVersions]] = []
     asking = threading.Thread(target=lambda: read.extend(_ask_store(etc_pve)), daemon=True)
@@ -220,7 +221,7 @@ def _ask_store(etc_pve: Path) -> list[tuple[bytes, bool, NodeVersions]]:
 
 
 def _noted_versions(etc_pve: Path) -> NodeVersions:
-    """Returns the last version that each node has published, whether it is online or not."""
+    """Returns the Kvorum version that each node last recorded in /etc/pve, including offline nodes."""
     found = []
     for node in sorted(path.name for path in etc_pve.glob("nodes/*")):
         try:
@@ -268,8 +269,8 @@ def nodes_block(view: ClusterView) -> str:
 def quorum_block(explanation: Explanation, more: Sequence[str] = (), first: str = "") -> str:
     """Returns the explanation of the quorum, which ``pvecm status`` prints after ``status_block``.
 
-    ``first`` is a local cause of the lost quorum, such as a missing address. It replaces the advice to start
-    other nodes, which would not help.
+    If this node itself has caused the loss of quorum, for example by losing its address, ``first`` says so.
+    That message replaces the advice to start other nodes, which would not help.
     """
     said = [*explanation.sentences, *more]
     if first:
@@ -326,7 +327,10 @@ def _configured(keys: dict[str, int | float | str | bytes]) -> tuple[dict[int, s
 def _device(
     options: dict[str, int | float | str | bytes], votes: Votequorum, local: VoteInfo
 ) -> Device | None:
-    """Returns the QDevice as registered by corosync-qdevice, or else as configured."""
+    """Returns the QDevice, or ``None`` if there is none.
+
+    Its votes come from Corosync if corosync-qdevice has registered, and otherwise from the configuration.
+    """
     registered = Flag.QDEVICE_REGISTERED in local.flags
     if not registered and "quorum.device.model" not in options:
         return None
@@ -361,7 +365,10 @@ def _rules(options: dict[str, int | float | str | bytes]) -> Rules:
 
 
 def _expected(local: VoteInfo, voters: tuple[Voter, ...], device: Device | None) -> int | None:
-    """Returns the votes that Corosync expects if they are not the sum, as after ``pvecm expected``."""
+    """Returns Corosync's expected votes, or ``None`` if they equal the sum of the configured votes.
+
+    The two differ after ``pvecm expected``, for example.
+    """
     configured = sum(voter.votes for voter in voters) + (device.votes if device else 0)
     return local.expected if local.expected != configured else None
 

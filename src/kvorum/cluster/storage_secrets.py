@@ -25,7 +25,7 @@ def storage_secrets(store: Store) -> dict[str, str]:
 
 
 async def keep_storage_secrets(store: Store, notes: Mapping[str, str]) -> None:
-    """Write the secrets from the join's journal for the storages that the cluster has got from this node.
+    """Restore the secrets of the storages that this node brought into the cluster, from the join's journal.
 
     Raises the errors of ``Store.transact``.
     """

@@ -1,10 +1,13 @@
 """Gives new ids to a joining node's guests whose ids the cluster already uses (``pvecm add --renumber``).
 
-This is the first step of such a join, and it is undone with the join. A guest consists of its configuration
-with its snapshots, and of its volumes. Volumes that no configuration names are included, because under the
-old id they would belong to another guest. On a shared storage they may already belong to the cluster's guest,
-so they stay. The join's notes have all old and new names, so the renumbering and its undo can both be
-repeated.
+Renumbering is the first step of such a join, and is undone if the join fails. It changes a guest's
+configuration, including its snapshots, and renames the guest's volumes.
+
+Volumes that have the old id but appear in no configuration are renamed too, because they would otherwise seem
+to belong to the cluster's guest with that id. On a shared storage, such volumes may really belong to that
+guest, so they keep their names.
+
+The join's notes record all old and new names, so both the renumbering and its undo can be repeated.
 """
 
 from __future__ import annotations
@@ -31,7 +34,7 @@ _VOLUME = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Renumbering:
-    """The new ids of guests, and the new names of volumes."""
+    """Maps old guest ids to new ones (``vmids``), and old volume ids to new ones (``volumes``)."""
 
     vmids: Mapping[str, str] = field(default_factory=dict)
     volumes: Mapping[str, str] = field(default_factory=dict)
@@ -54,7 +57,7 @@ class Renumbering:
         )
 
     def applied(self, configuration: str) -> str:
-        """Returns a guest's configuration with the volumes' new names in all sections, else unchanged."""
+        """Returns a guest's configuration with the new volume ids, also in its snapshots."""
 
         def one(match: re.Match[str]) -> str:
             id = match["id"]
@@ -67,7 +70,7 @@ class Renumbering:
 
 
 def free_ids(clashing: Collection[str], taken: Collection[str]) -> dict[str, str]:
-    """Returns the lowest free id for each guest, in order. Raises ``Conflict`` if none is left."""
+    """Maps each id in ``clashing`` to the lowest free id. Raises ``Conflict`` if no id is left."""
     used, found, candidate = {int(vmid) for vmid in taken}, {}, FIRST
     for vmid in sorted(clashing, key=int):
         while candidate in used:
@@ -82,9 +85,9 @@ def free_ids(clashing: Collection[str], taken: Collection[str]) -> dict[str, str
 async def draft(storages: Storages, own: Mapping[str, str], taken: Collection[str]) -> Renumbering:
     """Plans new ids and volume names for the node's guests whose ids are in ``taken``.
 
-    ``own`` maps the guests' ids to their configurations. Ids that have volumes on a storage are not free.
-    Raises ``Conflict`` with all reasons against it: a storage with the guests' disks does not answer or can't
-    rename, or a guest is a template.
+    ``own`` maps the guests' ids to their configurations. An id that owns a volume on any storage is not used
+    as a new id. Raises ``Conflict`` if a storage with the guests' disks does not answer or can't rename
+    volumes, or if a guest is a template. The error lists all such reasons.
     """
     clashing = [vmid for vmid in own if vmid in taken]
     if not clashing:
@@ -123,7 +126,8 @@ async def draft(storages: Storages, own: Mapping[str, str], taken: Collection[st
 async def carry_out(what: Renumbering, store: Store, storages: Storages, who: str = "pvecm add") -> None:
     """Rename the volumes, then move the configurations in one transaction. Can be repeated.
 
-    Raises ``KvorumError``. Completed changes stay, and ``Renumbering.back`` undoes them.
+    Raises ``KvorumError`` if a step fails. Earlier steps are not undone; to undo them, call this function
+    with ``what.back``.
     """
     for old, new in what.volumes.items():
         id, new_owner = VolumeId.parse(old), owner(VolumeId.parse(new))

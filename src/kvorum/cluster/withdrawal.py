@@ -19,9 +19,9 @@ from kvorum.core.errors import AuthenticationError, KvorumError
 from kvorum.corosync import Configuration, DocumentError
 
 KEPT_S = 86_400.0
-"""Seconds for which a withdrawal is repeated. The peer keeps the secret for the same time."""
+"""Seconds for which a withdrawal is retried. The peer keeps the join's secret at least this long."""
 LATE_S = 150.0
-"""Seconds after a join request in which the peer may yet add the node, after serving other joins first."""
+"""Seconds for which a join request may still be queued at the peer, behind the joins of other nodes."""
 
 
 class Withdraw(Protocol):
@@ -39,12 +39,12 @@ class Withdrawal:
     fingerprint: str
     secret: str
     cluster: str
-    """The name of the peer's cluster, or an empty text if it never answered."""
+    """The name of the peer's cluster, or "" if the peer never answered the join request."""
     since: float
 
     @classmethod
     def of(cls, node: str, notes: Mapping[str, str]) -> Withdrawal | None:
-        """Returns the withdrawal from a join's notes, or ``None`` if they are not sufficient."""
+        """Builds the withdrawal from a join's notes. Returns ``None`` if a note is missing or invalid."""
         try:
             name = Configuration.read(notes["configuration"]).cluster_name if "configuration" in notes else ""
             return cls(node, notes["host"], notes["fingerprint"], notes["secret"], name, time.time())
@@ -74,7 +74,7 @@ class Withdrawals:
         self._write([one for one in self.read() if one.cluster not in (cluster, "")])
 
     async def say(self, withdraw: Withdraw, log: Callable[[str], None]) -> bool:
-        """Send each withdrawal once. Returns whether some are left."""
+        """Try once to send each pending withdrawal. Returns whether any are still pending."""
         left = []
         for one in self.read():
             age_s = time.time() - one.since

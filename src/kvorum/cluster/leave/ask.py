@@ -1,4 +1,4 @@
-"""Asks the other nodes whether they removed this one, which it can't know while it is cut off from them.
+"""Asks the other nodes whether they have removed this node. A node that is cut off has no other way to know.
 
 The request uses TLS, and verifies each node's name against the cluster's CA. It contains the fingerprint of
 this node's certificate, and the others answer only about the node with that certificate.

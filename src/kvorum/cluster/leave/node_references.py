@@ -1,4 +1,4 @@
-"""Removes one node from the cluster's files, and leaves the rest of each text unchanged. Pure.
+"""Removes all references to one node from the cluster's files, and leaves the rest unchanged. Pure.
 
 A list of nodes just loses the node's name. An entry that names only this node is removed or disabled, because
 without the name it would apply to all nodes.
@@ -92,7 +92,7 @@ def _fencing(text: str, names: Names) -> tuple[str, Notes]:
 
 
 def _jobs(text: str, names: Names) -> tuple[str, Notes]:
-    """Disable a job that ran only on this node, because it would run everywhere without ``node``."""
+    """Disable the jobs that are restricted to the node. Without that option, they would run everywhere."""
     kept, notes = [], Notes()
     for id, lines in _split(text):
         if id and any(line.split()[:2] == ["node", names.node] for line in lines):
@@ -154,7 +154,7 @@ def _joined(kept: list[str], text: str) -> str:
 
 
 def _split(text: str) -> list[tuple[str, list[str]]]:
-    """Split a text into sections with their ids. The lines before the first section have an empty id."""
+    """Split a text into pairs of a section's id and its lines. Lines before any section get an empty id."""
     blocks: list[tuple[str, list[str]]] = [("", [])]
     for line in plain_text.lines(text):
         match = None if indented(line) else _HEADER.fullmatch(stripped(line))
@@ -178,4 +178,4 @@ _CLEANERS: Mapping[str, Callable[[str, Names], tuple[str, Notes]]] = {
 }
 
 FILES = tuple(_CLEANERS)
-"""The files outside the node's own folder that may refer to it."""
+"""The files that may refer to a node, apart from those in the node's own folder."""

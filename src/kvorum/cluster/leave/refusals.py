@@ -1,6 +1,7 @@
 """Checks whether others may remove a node, and whether a node may leave by itself. Pure.
 
-Each function returns all refusals at once, as sentences. An empty list means that nothing forbids it.
+Each function returns all reasons for a refusal at once, as sentences. An empty list means that the checks
+have passed.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ class Leaver:
     guests: tuple[str, ...]
     """The vmids whose configurations are in the node's folder."""
     joined: bool = True
-    """True if the node has a certificate. A join creates the certificate last, so the join has finished."""
+    """Whether the node's join has finished. This is known from its certificate, which a join creates last."""
 
 
 def removal_refusals(
@@ -48,9 +49,10 @@ def removal_refusals(
 def leave_refusals(
     configuration: Configuration | None, leaver: Leaver, present: Sequence[str], *, removed: bool = False
 ) -> list[str]:
-    """Returns why a node can't leave by itself. ``present`` has the online nodes, including this one.
+    """Returns why a node can't leave by itself. ``present`` names the online nodes, including this one.
 
-    A node that was already ``removed`` may always leave: its copies of guest configurations are outdated.
+    A node that the cluster has already ``removed`` may always leave, even with guests, because its copies of
+    the guests' configurations are outdated.
     """
     node = leaver.node
     if configuration is None or (configuration.node(node) is None and not removed):

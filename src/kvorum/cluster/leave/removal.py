@@ -29,17 +29,17 @@ _ATTEMPTS = 5
 
 @dataclass(frozen=True, slots=True)
 class Removal:
-    """The operations that remove a node, the expected state of the store, and the notes for admins."""
+    """The transaction that removes a node: its operations, its preconditions, and messages for admins."""
 
     configuration: Configuration | None
-    """The cluster's configuration without the node, or ``None`` if it was the last one."""
+    """The cluster's configuration without the node, or ``None`` if the cluster had no other node."""
     operations: tuple[Operation, ...]
     expect: tuple[Expect, ...]
     notes: tuple[str, ...]
 
 
 def draft(store: Store, node: str, who: str, now: float) -> Removal | None:
-    """Returns the removal of a node from the store as it is now, or ``None`` if the node is not listed."""
+    """Returns the transaction that removes a node, or ``None`` if corosync.conf does not list the node."""
     file = store.read(CONFIGURATION)
     if file is None:
         return None
@@ -80,10 +80,11 @@ def draft(store: Store, node: str, who: str, now: float) -> Removal | None:
 
 
 async def remove(store: Store, node: str, who: str, guests: tuple[str, ...] = ()) -> Removal | None:
-    """Remove the node, and retry if the store changes at the same time. Returns ``None`` if it is not listed.
+    """Remove a node from the store, and retry after a concurrent change.
 
-    ``guests`` are the guests that are removed with the node. Raises ``Conflict`` if other guests have moved
-    to the node since, and the errors of ``Store.transact``.
+    Returns ``None`` if corosync.conf does not list the node. ``guests`` are the guests that are removed with
+    the node. Raises ``Conflict`` if the node has gained other guests in the meantime, and the errors of
+    ``Store.transact``.
     """
     for attempt in range(_ATTEMPTS):
         if more := [vmid for vmid in guests_of(store, node) if vmid not in guests]:
@@ -118,7 +119,7 @@ def guests_of(store: Store, node: str) -> tuple[str, ...]:
 
 
 def own_fingerprint(store: Store, node: str) -> str:
-    """Returns the fingerprint of a node's cluster certificate (``pve-ssl.pem``), or an empty text."""
+    """Returns the fingerprint of a node's ``pve-ssl.pem``, or "" if that file is missing or invalid."""
     file = store.read(f"nodes/{node}/pve-ssl.pem")
     try:
         return fingerprint(file.data) if file else ""
@@ -127,7 +128,10 @@ def own_fingerprint(store: Store, node: str) -> str:
 
 
 def _without_rights(text: str, guests: tuple[str, ...]) -> str:
-    """Returns user.cfg without the guests' permissions and pools, which later guests would inherit."""
+    """Returns user.cfg without the guests' permissions and pool memberships.
+
+    Later guests with the same ids would otherwise inherit them.
+    """
     before = after = user_cfg.UserConfig.parse(text)
     for vmid in filter(str.isdecimal, guests):
         after = remove_guest(after, int(vmid))
@@ -135,7 +139,7 @@ def _without_rights(text: str, guests: tuple[str, ...]) -> str:
 
 
 def _secrets_dropped(store: Store, before: str, after: str, notes: list[str]) -> list[Operation]:
-    """Remove the secrets of the storages that only the text ``before`` of storage.cfg has.
+    """Returns the operations that delete the secrets of storages that are in ``before`` but not ``after``.
 
     The password of a restic repository stays: it may be the only key to the backups of the node's guests.
     """
@@ -174,9 +178,10 @@ def _remembered(store: Store, node: str, who: str, now: float, expect: list[Expe
 
 
 def _tokens_forgotten(store: Store, node: str, expect: list[Expect]) -> list[Operation]:
-    """Remove the tokens with which the node joined, so they can't withdraw a later node of that name.
+    """Returns the operations that delete the tokens with which the node joined.
 
-    A node whose join never finished keeps its token, to try again.
+    Such a token could otherwise withdraw the join of a later node with the same name. A node whose join never
+    finished keeps its token, so that it can try again.
     """
     file = store.read(join_token.FILE)
     if file is None or not own_fingerprint(store, node):
@@ -190,7 +195,10 @@ def _tokens_forgotten(store: Store, node: str, expect: list[Expect]) -> list[Ope
 
 
 def _not_awaited(store: Store, node: str, expect: list[Expect]) -> list[Operation]:
-    """Remove a pending change of the node's address, which would list the node again."""
+    """Returns the operations that cancel a pending change of the node's address on link 0.
+
+    That change would otherwise add the node to corosync.conf again.
+    """
     file = store.read(pending_change.FILE)
     try:
         aside = pending_change.UnderWay.read(file.text).change.aside if file is not None else ""

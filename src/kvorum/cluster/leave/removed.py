@@ -1,4 +1,4 @@
-"""Keeps the list of nodes that left (``removed-nodes.json``), to recognize one that returns with old state.
+"""Lists the removed nodes (``removed-nodes.json``), so that the cluster recognizes one that comes back.
 
 A node is identified by its certificate's fingerprint, because a later node may have the same name. Pure.
 """
@@ -12,7 +12,7 @@ from kvorum.store import File
 
 FILE = "removed-nodes.json"
 KEPT = 100
-"""The number of nodes that are remembered. The oldest are removed first."""
+"""The maximum number of nodes in the list. Beyond that, the oldest entries are dropped."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,12 +23,12 @@ class Removed:
     fingerprint: str
     """SHA-256 of the node's ``pve-ssl.pem``."""
     time: int
-    """Unix seconds."""
+    """When the node was removed, in Unix seconds."""
     by: str
 
 
 def read(text: str) -> tuple[Removed, ...]:
-    """Returns the list, the oldest first. A text that can't be read counts as empty."""
+    """Parses ``removed-nodes.json`` into its entries, the oldest first. An invalid text counts as empty."""
     try:
         rows = json.loads(text)
         return tuple(Removed(r["node"], r["fingerprint"], int(r["time"]), r["by"]) for r in rows)

@@ -1,8 +1,8 @@
 """Makes this node leave its cluster, step by step, and continues a leave that was interrupted.
 
-The only point of no return is the transaction that removes the node from the list. The node commits this
-transaction itself, while it is still a member. If the answer is lost, the node asks the others whether it
-happened. All later steps are repeated until they succeed.
+The commit point is the transaction that removes the node from corosync.conf. The node makes this transaction
+itself, while it is still a member. If the store's answer is lost, the node asks the other nodes whether the
+transaction took effect. All later steps are repeated until they succeed.
 """
 
 from __future__ import annotations
@@ -75,10 +75,10 @@ LEAVE: Plan[Leaving] = Plan(
 
 
 async def leave(cluster: Cluster, who: str, log: Log, *, removed: bool, last: bool) -> None:
-    """Make this node a standalone node. Raises ``SequenceFailed`` if it remains a member.
+    """Make this node a standalone node. Raises ``SequenceFailed`` if the node remains a member.
 
-    ``removed`` means that the cluster has already removed the node. ``last`` means that it is the cluster's
-    only node, which keeps its database.
+    ``removed`` means that the cluster has already removed the node. ``last`` means that the node is the only
+    one in its cluster; such a node keeps its database.
     """
     notes = {"backup": cluster.host.new_backup(), "who": who}
     notes |= {"removed": "1"} if removed else {}
@@ -109,10 +109,11 @@ async def recover_leave(cluster: Cluster, log: Log) -> None:
 
 
 async def _outcome(cluster: Cluster) -> None:
-    """Return when it is certain that this node was removed from the list.
+    """Wait until it is certain that this node was removed from corosync.conf.
 
-    Raises ``Conflict`` if it is certain that it was not, and ``DeadlineExceeded`` if no node answered. The
-    node then stays as it is, and learns the outcome as soon as it reaches another node.
+    Raises ``Conflict`` if the node is certainly still a member. Raises ``DeadlineExceeded`` if no other node
+    answered. In that case this node stays unchanged, and learns the outcome as soon as it reaches another
+    node.
     """
     store = cluster.store
     loop = asyncio.get_running_loop()

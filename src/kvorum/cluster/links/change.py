@@ -22,7 +22,10 @@ from kvorum.corosync import MAX_LINKS, Configuration
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A link's addresses by node name, before and after the change. A missing link has no addresses."""
+    """A change of one link: its addresses by node name, before and after.
+
+    ``before`` is empty if the link is added, and ``after`` is empty if it is removed.
+    """
 
     link: int
     before: Mapping[str, str]
@@ -47,7 +50,7 @@ class Change:
         return ""
 
     def reached(self, now: Configuration) -> bool:
-        """Returns whether the configuration has the result of the change."""
+        """Returns whether the link in ``now`` already has the wanted addresses and options."""
         same = addresses_of(now, self.link) == dict(self.after)
         return same and now.link_options(self.link) == dict(self.after_options)
 
@@ -75,7 +78,7 @@ class Change:
         return f"link {self.link}: {'added' if self.link in new.links else 'removed'}"
 
     def without(self, node: str) -> Change:
-        """Returns the change without a node that was removed in the meantime."""
+        """Returns a copy of the change without the addresses of ``node``, which has left the cluster."""
         before = {name: address for name, address in self.before.items() if name != node}
         after = {name: address for name, address in self.after.items() if name != node}
         return replace(self, before=before, after=after)
@@ -86,7 +89,7 @@ class Change:
 
 
 def addresses_of(configuration: Configuration, link: int) -> dict[str, str]:
-    """Returns the nodes' addresses on a link."""
+    """Returns each node's address on a link, by node name."""
     return {n.name: n.addresses[link] for n in configuration.nodes if link in n.addresses}
 
 

@@ -1,8 +1,8 @@
 """Carries out a change of a link: checks it, writes each version, waits for the link, or undoes the change.
 
-The store has a record of the pending change, which is written in the same transaction as the first version.
-The node that began a change finishes it, if necessary after its daemon's next start. If that node is off,
-another one does it.
+The transaction that writes the first version of corosync.conf also records the pending change in the store.
+The node that began a change finishes it, if necessary after a restart of its daemon. If that node is offline,
+another node finishes the change.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ ADDRESSES = "/kvorum/nodes/{node}/links/addresses"
 CONNECTED = "/kvorum/nodes/{node}/links/connected"
 
 Followed = Callable[[int], Awaitable[list[str]]]
-"""Waits until all present nodes run a version. Returns the nodes that don't."""
+"""A function that waits until all present nodes run a config_version, and returns the nodes that don't."""
 
 
 class Relinker:
@@ -55,7 +55,7 @@ class Relinker:
         self._connect_s = connect_s
         self._alone = asyncio.Lock()
         self._left = asyncio.Event()
-        """Set when there may be an unfinished change: one has ended here, or a node went off."""
+        """Wakes the recovery. Set when a change on this node has ended, or the membership has changed."""
 
     # Checks before a change
 
@@ -83,9 +83,10 @@ class Relinker:
             raise Conflict("\n".join(found))
 
     async def _there_already(self, change: Readdress) -> set[str]:
-        """Returns the node whose address changes, if it already answers at the new one.
+        """Returns a set with the node whose address changes if it already answers at its new address.
 
-        Such a node fetches the new corosync.conf from the others by itself.
+        Otherwise, the set is empty. A node that answers at its new address fetches the new corosync.conf from
+        the other nodes by itself.
         """
         own = change.after.get(self._store.node)
         if own is None or change.aside == self._store.node:
@@ -96,8 +97,8 @@ class Relinker:
     async def _unreached(self, change: Change, online: set[str], there: set[str]) -> list[str]:
         """Tests all connections from and to the new addresses, and returns the errors.
 
-        The nodes in ``there`` already answer at their new address. A failed request to one of them is no
-        error, because the request goes to the old address, which the node may have lost.
+        The nodes in ``there`` already answer at their new address. A failed API request to one of these nodes
+        is ignored, because the request goes to the old address, which the node may have lost.
         """
 
         async def ask(node: str) -> list[str]:
@@ -134,7 +135,7 @@ class Relinker:
     # Carrying out a change
 
     async def carry_out(self, change: Change, who: str, log: Log) -> None:
-        """Make the change. If it fails, everything is restored first, and ``KvorumError`` has the reason."""
+        """Make the change. If it fails, undo it and raise ``KvorumError`` with the reason."""
         try:
             async with self._alone:
                 await self._carry_out(change, who, log)
@@ -154,7 +155,7 @@ class Relinker:
         await self._end(who)
 
     async def _back(self, change: Change, who: str, log: Log, error: BaseException) -> None:
-        """Undo what was begun. Without quorum, ``tend`` does it later."""
+        """Undo a failed change. If there is no quorum for that, ``tend`` recovers the change later."""
         if isinstance(error, OutcomeUnknown):
             await self._store.transact((), who=who)  # the local copy is up to date after this
         under = self.under_way()
@@ -174,7 +175,10 @@ class Relinker:
                 self._left.set()
 
     async def _finish(self, log: Log) -> None:
-        """Finish an interrupted change, unless this node is making one, which sets ``_left`` at its end."""
+        """Finish an interrupted change, unless this node is making a change right now.
+
+        The end of the running change sets ``_left``, which triggers another call.
+        """
         if self._store.membership.cluster is None or self._alone.locked():
             return
         async with self._alone:
@@ -185,7 +189,8 @@ class Relinker:
     def _ends(self, under: UnderWay) -> bool:
         """Returns whether this node has to finish the change.
 
-        A node finishes its own changes. If it is offline, the first online node does this.
+        The node that began a change finishes it. If that node is offline, the online node whose name sorts
+        first takes over.
         """
         online = self._online()
         return under.node == self._store.node or (
@@ -193,7 +198,7 @@ class Relinker:
         )
 
     def under_way(self) -> UnderWay | None:
-        """Returns the change that was begun and has not ended. Raises ``KvorumError`` if it can't be read."""
+        """Returns the pending change, or ``None``. Raises ``KvorumError`` if its record can't be read."""
         file = self._store.read(FILE)
         try:
             return UnderWay.read(file.text) if file is not None else None
@@ -234,8 +239,8 @@ class Relinker:
     ) -> None:
         """Write the change's versions one by one, and wait after each until all present nodes run it.
 
-        A node that does not run a version in time is an error. With ``back`` (undo or recovery), it is only
-        logged.
+        Raises ``KvorumError`` if a node does not run a version in time. With ``back``, which is set for an
+        undo or a recovery, such a delay is only logged.
         """
         for _ in range(_ATTEMPTS):
             file, now = self._configured()
@@ -314,7 +319,7 @@ class Relinker:
             await asyncio.sleep(_LOOK_S)  # Corosync has no event for this
 
     async def _connections(self, online: set[str]) -> Mapping[str, Mapping[str, set[int]]]:
-        """Returns for each node the links that connect it to each other node, as its own Corosync reports."""
+        """Returns the connected links as ``{node: {peer: link numbers}}``, from each node's own Corosync."""
 
         async def ask(node: str) -> tuple[str, Mapping[str, set[int]]]:
             try:
@@ -327,10 +332,10 @@ class Relinker:
         return dict(await asyncio.gather(*(ask(node) for node in sorted(online))))
 
     async def _quorate_without(self, change: Change, now: Configuration) -> None:
-        """Restore this node's quorum if the other of two nodes has not come back from its address change.
+        """Regain quorum in a cluster of two if the other node has not returned after its address change.
 
-        This node lowers the expected votes by those of the other node, as in ``withdrawing``. That is safe,
-        because the other node has no majority under any version (``judge``).
+        This node subtracts the other node's votes from the expected votes, as ``withdrawing`` does. That is
+        safe, because the other node has no majority under any version of corosync.conf (``judge``).
         """
         if self._store.membership.quorate or not change.aside or change.aside in self._online():
             return

@@ -45,4 +45,4 @@ class _Record(msgspec.Struct):
 
     node: str
     listed: object = None
-    """Only ``Readdress`` has this."""
+    """The node's former entry in corosync.conf. Only the record of a ``Readdress`` has this field."""

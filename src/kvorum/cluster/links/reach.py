@@ -18,7 +18,10 @@ REACH_S = 4.0
 
 
 async def look_from_here(store: Store, own: str, others: Mapping[str, str], port: int = PORT) -> list[str]:
-    """Returns why this node can't reach the addresses of ``others`` (by name) from its address ``own``."""
+    """Connects from this node's address ``own`` to other nodes, and returns a message for each failure.
+
+    ``others`` maps node names to the addresses to test.
+    """
     here = local_addresses()
     if own not in here:
         return [

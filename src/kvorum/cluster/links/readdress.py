@@ -1,9 +1,9 @@
 """Changes a node's address on link 0, by which Corosync identifies it. Pure.
 
-The node leaves the configuration for a moment, in two versions of corosync.conf. With the first, the others
-remove the node, and its Corosync stops as soon as its store has that version. With the second, they list it
-again with the same id, votes and other addresses. The node fetches that version and starts Corosync with it.
-Its guests keep running, and its /etc/pve is read-only for these seconds.
+The change takes two versions of corosync.conf. The first version removes the node, and the node stops its
+Corosync as soon as its store has that version. The second version adds the node again with the new address;
+its id, its votes and its addresses on other links stay the same. The node fetches that version and starts
+Corosync with it. Its guests keep running, and its /etc/pve is read-only for these seconds.
 
 Invariant: the node's Corosync always runs with the address on link 0 that the others have for it, unless the
 node is alone in its partition. The two partitions can't both be quorate: each step changes the votes of one
@@ -51,9 +51,10 @@ class Readdress(Change):
         return node is not None and node.addresses.get(LINK) == self.after.get(self.aside)
 
     def next_version(self, now: Configuration) -> Configuration | None:
-        """Returns the version without the node, then the one with it, then ``None``.
+        """Returns the next version of corosync.conf, or ``None`` if the change is complete.
 
-        Raises ``DocumentError`` if another node has the address.
+        The first version omits the node, and the second lists it with the new address. Raises
+        ``DocumentError`` if another node uses that address.
         """
         if self.reached(now):
             return None
@@ -74,9 +75,10 @@ class Readdress(Change):
 
 
 def refusals(now: Configuration, change: Readdress, here: str, present: Set[int]) -> list[str]:
-    """Returns why a node can't leave the configuration for a moment, in addition to ``change.refusals``.
+    """Returns why a node can't be taken out of corosync.conf temporarily to change its address.
 
-    ``here`` is the node that checks this.
+    These checks are in addition to those of ``change.refusals``. ``here`` is the name of the node that runs
+    the checks, and ``present`` contains the ids of the online nodes.
     """
     node, rest = change.listed, present - {change.listed.nodeid}
     others = [one.name for one in now.nodes if one.name != node.name and one.nodeid in present]
@@ -110,7 +112,7 @@ def stands_aside(change: Change, node: str, now: Configuration) -> bool:
 
 
 def counted_present(change: Change, new: Configuration, online: Mapping[str, int]) -> frozenset[int]:
-    """Returns the nodes that count as present when a new version is judged.
+    """Returns the ids of the nodes that ``judge`` should count as present for the version ``new``.
 
     The node whose address changes counts only if the version lists it, since it is expected to return.
     """

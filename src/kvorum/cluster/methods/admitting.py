@@ -1,6 +1,7 @@
 """Admits a node that asks to join, and lists it in corosync.conf.
 
-Nodes are admitted one at a time: a second node waits until the first has joined. ``admission`` has the rules.
+Nodes are admitted one at a time: a second node waits until the first has joined. The module ``admission``
+decides whether a node may join.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from kvorum.interface import Context, RootOnly, method
 from kvorum.store import Expect, MakeDirectory, Operation, Store, Write
 
 TURN_WAIT_S = 75.0
-"""Seconds that a node waits for other joining nodes. This is longer than a join waits for its quorum."""
+"""Seconds that a join request waits for earlier joins to end. This exceeds a join's wait for quorum."""
 WITHDRAW_MINUTES = 60
 _ATTEMPTS = 20
 _LOOK_S = 0.1
@@ -46,9 +47,9 @@ async def add_node(ctx: Context, p: AddNode) -> Added:
 async def take_in(ctx: Context, request: Admission, who: str, secret: str | None = None) -> Added:
     """Add the node to corosync.conf, wait for the reload, and return Corosync's key and configuration.
 
-    ``secret`` is the secret of the node's join token, which is then bound to the node. A node without a token
-    gets one that is already bound to it, so that it can withdraw its join. Raises ``Conflict`` with all
-    refusals, ``NoQuorum``, and the errors of ``Store.transact``.
+    ``secret`` is the secret of the node's join token, which is then bound to the node. For a node that joins
+    with a password, a token is created and bound to the node, so that the node can withdraw its join with it.
+    Raises ``Conflict`` with all refusals, ``NoQuorum``, and the errors of ``Store.transact``.
     """
     store, cluster = ctx.store, ctx.service(Cluster)
     asked, withdrawal = False, secret
@@ -124,7 +125,7 @@ def _with_import(store: Store, request: Admission) -> tuple[list[Operation], lis
 
 
 def guest_paths(store: Store) -> dict[str, str]:
-    """Returns the vmids of all guests in the cluster, and the paths of their files."""
+    """Returns the configuration path of each guest in the cluster, by vmid."""
     return {
         name.removesuffix(".conf"): f"nodes/{node}/{kind}/{name}"
         for node in store.names("nodes")
@@ -135,7 +136,7 @@ def guest_paths(store: Store) -> dict[str, str]:
 
 
 def _bound(text: str, request: Admission, who: str, secret: str | None) -> tuple[Tokens, str]:
-    """Returns the tokens with this node's token bound to it, and the token's secret."""
+    """Binds the joining node's token to the node. Returns the updated tokens, and that token's secret."""
     tokens, now, node = Tokens.read(text), time.time(), request.node
     if secret is not None:
         return tokens.used_by(tokens.check(secret, now, node), node, now), secret
@@ -144,7 +145,7 @@ def _bound(text: str, request: Admission, who: str, secret: str | None) -> tuple
 
 
 def _is_left_over(store: Store, request: Admission) -> bool:
-    """Returns whether the list has this node from an earlier join that never finished."""
+    """Returns whether corosync.conf still lists the joining node from an earlier join that never finished."""
     if request.force:
         return False
     listed = configured(store)[1].node(request.node)

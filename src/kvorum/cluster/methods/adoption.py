@@ -47,8 +47,10 @@ class Adopt(Parameters):
 
 @method("GET", "/kvorum/cluster/adopt", permission=RootOnly(), protected=True)
 async def waiting_for(ctx: Context, p: NoParameters) -> str:
-    """Get the nodes that this node waits for although a majority is present, and since when. An error if it
-    waits for none."""
+    """Get the missing nodes that this node waits for although it has a majority, and since when it waits.
+
+    The call fails if this node is not waiting for any node.
+    """
     return _waiting(ctx.store.membership)
 
 

@@ -146,7 +146,7 @@ async def certificate_fingerprint(ctx: Context, p: Peer) -> str:
 async def _credentials(p: Join) -> tuple[str, str | None]:
     """Returns the fingerprint of the other node's certificate, and the secret of the join token, if any.
 
-    Raises ``ParameterError`` if something is missing.
+    Raises ``ParameterError`` if neither a password nor a token is given, or if the fingerprint is unknown.
     """
     if p.token is None and p.password is None:
         raise ParameterError(

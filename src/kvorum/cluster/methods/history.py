@@ -70,7 +70,7 @@ class RevisionRow(TypedDict):
     revision: int
     until: int
     size: int | None
-    """Bytes, or ``None`` if the file did not exist."""
+    """The file's size in bytes, or ``None`` if the file did not exist."""
     node: str
     who: str
     version: int
@@ -92,15 +92,17 @@ class Compared(TypedDict):
     revision: int
     until: int
     digest: str
-    """The present file's digest, empty if there is no file. A restore can require it."""
+    """The current file's digest, or "" if there is no file. A restore accepts it as its ``digest``."""
     diff: str
 
 
 @method("GET", _BASE, permission=Privilege("/", "Sys.Audit"), where=Where.NODE, protected=True,
         commands=(Command("pvecm config history", "path", output="config_history"),))  # fmt: skip
 async def history(ctx: Context, p: HistoryOf) -> list[RevisionRow]:
-    """List the earlier versions of a file in /etc/pve that this node has: who changed it, when, and on which
-    node."""
+    """List the earlier versions of a file in /etc/pve that this node has kept.
+
+    Each entry says who changed the file, when, and on which node.
+    """
     path = store_path(p.path, ctx.store.node)
     if is_private(path) and not _is_root(ctx):
         raise PermissionDenied(f"only root@pam can read '{path}' and its history")
@@ -165,7 +167,7 @@ async def diff(ctx: Context, p: OneRevision) -> Compared:
 @method("POST", f"{_BASE}/{{revision}}/restore", permission=RootOnly(), where=Where.NODE, protected=True,
         commands=(Command("pvecm config restore", "path", output="text"),))  # fmt: skip
 async def restore(ctx: Context, p: Restored) -> str:
-    """Restore a file in /etc/pve to a revision, unless somebody changes it at the same moment."""
+    """Restore a file in /etc/pve to a revision. Fails if somebody changes the file at the same time."""
     path, who = store_path(p.path, ctx.store.node), ctx.identity.name
     if path == CONFIGURATION:
         raise Conflict(

@@ -139,7 +139,7 @@ async def quorum(ctx: Context, p: NoParameters) -> QuorumRow:
 
 
 async def present_shape(store: Store) -> tuple[Shape, bool]:
-    """Returns the cluster's votes and whether it has quorum, from Corosync or else from the store."""
+    """Returns the cluster's voters and whether it has quorum. Uses the store if Corosync does not answer."""
     membership = store.membership
     if membership.cluster is not None:
         try:
@@ -194,7 +194,7 @@ def _has_ha(store: Store) -> bool:
 
 
 def join_rows(store: Store, configuration: Configuration) -> list[dict[str, object]]:
-    """Returns the cluster's nodes for a node that wants to join."""
+    """Returns the node list that a joining node needs: names, ids, votes, addresses and fingerprints."""
     return [
         _node(node)
         | {"pve_addr": node.addresses[min(node.addresses)], "pve_fp": node_fingerprint(store, node.name)}

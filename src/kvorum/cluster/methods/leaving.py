@@ -52,7 +52,7 @@ class Known(Parameters):
 
 
 class RemovedRow(TypedDict):
-    """A node that left."""
+    """A node that left the cluster or was removed, with the time and the user who did it."""
 
     node: str
     time: int
@@ -107,8 +107,8 @@ async def delnode(ctx: Context, p: Removal) -> None:
 async def leave_cluster(ctx: Context, p: NoParameters) -> Work:
     """Make this node leave its cluster. It then works alone, and can join a cluster again.
 
-    The last node of a cluster keeps its configuration. A node that was removed while it was away uses this to
-    clean up.
+    The last node of a cluster keeps its configuration. Also run this on a node that was removed from the
+    cluster while it was offline, to make it standalone.
     """
     cluster, store = ctx.service(Cluster), ctx.store
     refuse_meanwhile(cluster)
@@ -142,7 +142,7 @@ async def leave_cluster(ctx: Context, p: NoParameters) -> Work:
 
 @method("GET", "/kvorum/cluster/removed", permission=Anyone())
 async def was_removed(ctx: Context, p: Known) -> RemovedRow | None:
-    """Tell a node that asks by its certificate's fingerprint whether it was removed from this cluster."""
+    """Get whether the node with this certificate fingerprint was removed from the cluster."""
     file = ctx.store.read(removed.FILE)
     found = removed.find(file.text, p.fingerprint) if file is not None and _is_member(ctx.store) else None
     return RemovedRow(node=found.node, time=found.time, by=found.by) if found else None

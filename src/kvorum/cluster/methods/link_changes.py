@@ -187,7 +187,7 @@ async def check_link(ctx: Context, p: Check) -> list[str]:
 
 @method("GET", CONNECTED, permission=NodeOnly(), where=Where.NODE, protected=True)
 async def connected_links(ctx: Context, p: OnNode) -> dict[str, list[int]]:
-    """The links that connect the node with each other node now, as its Corosync reports them."""
+    """Get the numbers of the links that currently connect this node to each other node, by node name."""
     _, now = configured(ctx.store)
     others = {node.nodeid: node for node in now.nodes if node.name != ctx.store.node}
     found = await asyncio.to_thread(counted, [(n.nodeid, k) for n in others.values() for k in n.addresses])
@@ -231,7 +231,10 @@ def _is_there(now: Configuration, node: str, number: int, link: Link) -> bool:
 
 
 async def _addresses(ctx: Context, now: Configuration, text: str) -> dict[str, str]:
-    """Returns each node's address, as given or from the given network. Raises ``ParameterError``."""
+    """Returns each node's address on the new link, by node name. Raises ``ParameterError``.
+
+    ``text`` is either a list ``NODE=ADDRESS,…`` or a network in which each node has exactly one address.
+    """
     if "=" in text:
         try:
             return _pairs(text)

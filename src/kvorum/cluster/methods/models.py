@@ -176,7 +176,7 @@ class Added(TypedDict):
 
 
 class StatusRow(TypedDict):
-    """The cluster or one of its nodes."""
+    """One row of the cluster's status. It describes either the cluster or a node, as ``type`` says."""
 
     type: str
     id: str
@@ -193,7 +193,7 @@ class StatusRow(TypedDict):
 
 
 class ChoiceRow(TypedDict):
-    """Any ``count`` of these voters."""
+    """A part of a set of voters: any ``count`` of the voters named in ``of``."""
 
     count: int
     of: list[str]
@@ -230,7 +230,7 @@ class QuorumRow(TypedDict):
     reason: NotRequired[str]
     """Why the store is read-only on this node."""
     refused: NotRequired[dict[str, str]]
-    """Refused edits of corosync.conf: the node, and the reason."""
+    """Maps each node that refused an edit of corosync.conf to its reason."""
 
 
 def configuration_of(store: Store) -> Configuration | None:
@@ -240,7 +240,7 @@ def configuration_of(store: Store) -> Configuration | None:
 
 
 def configured(store: Store) -> tuple[File, Configuration]:
-    """Returns the configuration's file and its content. Raises ``NoCluster`` outside a cluster."""
+    """Returns corosync.conf as a store file and in parsed form. Raises ``NoCluster`` outside a cluster."""
     file = store.read(CONFIGURATION)
     if file is None:
         raise NoCluster("this node is not in a cluster; create one first (pvecm create)")

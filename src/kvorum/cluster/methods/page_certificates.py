@@ -20,7 +20,7 @@ class PageCertificate(TypedDict):
     """The certificate that a node's web interface uses, and the one that ``pvecm takecert`` switches to."""
 
     shows: str
-    """``custom``, ``former`` (from before the join) or ``cluster``."""
+    """Which certificate is in use: ``custom``, ``former`` (from before the join) or ``cluster``."""
     fingerprint: str
     cluster_fingerprint: str
 
@@ -69,8 +69,10 @@ async def update_certificates(ctx: Context, p: Renewal) -> Renewed:
     "GET", "/kvorum/cluster/nodes/{node}/page-certificate", permission=Privilege("/nodes/{node}", "Sys.Audit")
 )
 async def page_certificate(ctx: Context, p: OneNode) -> PageCertificate:
-    """Show which certificate a node's web interface uses, and the fingerprint of the cluster's certificate
-    for it."""
+    """Show which certificate a node's web interface uses.
+
+    The result also contains the fingerprint of the certificate that the cluster's CA has issued to the node.
+    """
     name = shown(ctx.store, p.node)
     files = [ctx.store.read(f"nodes/{p.node}/{one}.pem") for one in (name, NODE)]
     prints = [fingerprint(file.data) if file is not None else "" for file in files]

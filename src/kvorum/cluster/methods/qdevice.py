@@ -167,7 +167,7 @@ class Checked(TypedDict):
     installed: bool
     way: str
     command: str
-    """Why the node can't run the heuristics command, or an empty text."""
+    """Why the node can't run the heuristics command, or "" if it can."""
 
 
 @method(
@@ -205,7 +205,10 @@ async def shown_host_key(ctx: Context, p: SshHost) -> str:
     commands=(Command("pvecm qdevice setup", "address"),),
 )
 async def set_up(ctx: Context, p: Setup) -> Work:
-    """Set up a QDevice: corosync-qnetd on another machine, reached by SSH, gives this cluster a vote."""
+    """Set up a QDevice, which gives the cluster an extra vote from another machine.
+
+    That machine runs corosync-qnetd, and is set up over SSH.
+    """
     changer, cluster = ctx.service(Changer), ctx.service(Cluster)
     request_file = cluster.paths.state / REQUEST_FILE
     _, configuration = configured(ctx.store)
@@ -259,7 +262,7 @@ async def set_up(ctx: Context, p: Setup) -> Work:
     commands=(Command("pvecm qdevice remove"),),
 )
 async def take_away(ctx: Context, p: Removal) -> Work:
-    """Remove the QDevice. Votes and quorum change at once. Its machine isn't changed."""
+    """Remove the QDevice. Votes and quorum change at once. Nothing is changed on the QNetd machine."""
     changer = ctx.service(Changer)
     _, configuration = configured(ctx.store)
     if configuration.device is None:
@@ -367,7 +370,10 @@ async def _check_host(host: QnetdHost, cluster: str, p: Setup) -> None:
 
 
 async def _pinned(store: Store, p: Setup) -> str:
-    """Returns the expected host key. Raises ``ParameterError`` with the host's key if none is known."""
+    """Returns the fingerprint of the SSH host key to expect: the given one, or that of the last setup.
+
+    If neither exists, raises ``ParameterError`` with the fingerprint that the host presents.
+    """
     if p.password is None and p.key is None:
         raise ParameterError({"password": "enter the root password of that machine, or use a key with --key"})
     if p.hostkey is not None:
@@ -390,7 +396,10 @@ def _server(p: SshHost) -> str:
 
 
 def _check_known(store: Store, address: str, shown: str) -> bool:
-    """Returns whether the last setup saved this key for the host. Raises ``Conflict`` if it saved another."""
+    """Returns whether ``shown`` is the host key that the last setup saved for this address.
+
+    Raises ``Conflict`` if the last setup saved a different key for the address.
+    """
     file = store.read(HOST_KEY_FILE)
     known, _, expected = file.text.strip().partition(" ") if file else ("", "", "")
     if known != address:

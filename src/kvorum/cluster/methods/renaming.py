@@ -82,7 +82,7 @@ async def rename(ctx: Context, p: NewName) -> Work:
 
 
 def _ha_armed(store: Store) -> bool:
-    """Returns whether HA has resources, and a watchdog may be armed now or after an order that is waiting."""
+    """Returns whether HA has resources and is either not fully disarmed or about to be armed again."""
 
     def text(name: str) -> str:
         file = store.read(f"ha/{name}")

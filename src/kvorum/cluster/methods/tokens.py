@@ -1,7 +1,7 @@
 """API methods that make and revoke join tokens, and the three calls that a node makes with a token.
 
-These three calls need no login: the token allows them and nothing else. Repeated wrong tokens are throttled
-like repeated wrong logins.
+These three calls (information, admit, withdraw) need no login, and a token is valid for no other call.
+Repeated wrong tokens are throttled like repeated wrong logins.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ class JoinRows(TypedDict):
     apiversion: int
     nodelist: list[dict[str, object]]
     guests: dict[str, str]
-    """The vmids of all guests in the cluster, and their nodes."""
+    """Maps the vmid of each guest in the cluster to the name of its node."""
 
 
 @method(
@@ -168,7 +168,10 @@ def _tokens(store: Store) -> tuple[File | None, Tokens]:
 
 
 async def _replaced(store: Store, file: File | None, tokens: Tokens, who: str, *, last: bool) -> bool:
-    """Write the file. Returns ``False`` if it has changed in the meantime."""
+    """Write the tokens to the store. Returns ``False`` if the file has changed since it was read.
+
+    On the ``last`` attempt, such a change raises ``Conflict`` instead.
+    """
     try:
         expect = Expect.as_read(FILE, file)
         await store.transact([Write(FILE, tokens.text().encode())], [expect], who=who)

@@ -67,7 +67,7 @@ async def forecast(ctx: Context, p: NewVotes) -> Forecast:
 
 @method("GET", "/kvorum/cluster/configuration", permission=NodeOnly(), protected=True)
 async def configuration(ctx: Context, p: NoParameters) -> str:
-    """The corosync.conf that this node runs, for a node that was off while it changed."""
+    """Get this node's /etc/corosync/corosync.conf. A node that missed a change uses it to catch up."""
     return await asyncio.to_thread(ctx.service(Cluster).host.configuration.read_text)
 
 
@@ -93,7 +93,7 @@ async def set_votes(ctx: Context, p: Votes) -> Work:
 
 
 async def change_votes(store: Store, p: Votes, who: str, log: TaskLog) -> None:
-    """Change the votes one at a time. Raises ``KvorumError``, which says where it stopped."""
+    """Change a node's votes in steps of one. Raises ``KvorumError`` with the reason if a step fails."""
     while True:
         file, old = configured(store)
         listed = old.node(p.node)

@@ -1,4 +1,4 @@
-"""Removes a node whose join never finished from the node list, and first restores the quorum if necessary."""
+"""Removes a node whose join never finished from corosync.conf, after restoring quorum if necessary."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from kvorum.store import Store
 async def take_off(store: Store, node: str, who: str) -> None:
     """Remove a node whose join failed and whose Corosync is therefore not running.
 
-    If the cluster has no quorum, its expected votes are first lowered to the total without this node. Raises
-    ``Conflict`` if the node is online, and the errors of ``Store.transact``.
+    If the cluster has no quorum, its expected votes are first lowered to the total without the removed node.
+    Raises ``Conflict`` if the node is online, and the errors of ``Store.transact``.
     """
     if store.membership.is_online(node):
         raise Conflict(

@@ -44,7 +44,7 @@ def instructions(address: str, request: Request) -> Iterator[str]:
 
 
 def keep_request(path: Path, address: str, request: Request) -> None:
-    """Keep a request until its answer comes. Only root can read the file, because it has a private key."""
+    """Save a certificate request until it is signed. Only root can read the file, as it has a private key."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.unlink(missing_ok=True)
     with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
@@ -52,7 +52,7 @@ def keep_request(path: Path, address: str, request: Request) -> None:
 
 
 def kept_request(path: Path, address: str) -> Request:
-    """Returns the request for this address. Raises ``Conflict`` if none was kept."""
+    """Returns the saved certificate request for this QNetd address. Raises ``Conflict`` if there is none."""
     try:
         kept = json.loads(path.read_text())
     except (FileNotFoundError, ValueError):

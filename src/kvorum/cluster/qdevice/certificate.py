@@ -1,8 +1,8 @@
 """Makes the cluster's certificate for QNetd, which QNetd's host signs and the store keeps for every node.
 
-The steps are those of corosync-qdevice-net-certutil(8). That tool creates the request (``-r``) in one node's
-database. This module creates it instead, so that all nodes are alike: each imports the same two files with
-the tool's ``-i`` and ``-m``.
+The steps are those of corosync-qdevice-net-certutil(8). That tool would create the certificate request
+(``-r``) in the database of one node. This module creates the request itself, so that no node is special: each
+node imports the same two files with the tool's options ``-i`` and ``-m``.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _PEM = re.compile(rb"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", r
 
 @dataclass(frozen=True, slots=True)
 class Signed:
-    """The answer of QNetd's host: its authority (PEM) and the signed certificate (DER)."""
+    """The answer of QNetd's host: QNetd's CA certificate (PEM) and the cluster's signed certificate (DER)."""
 
     authority: bytes
     certificate: bytes
@@ -37,7 +37,11 @@ class Signed:
 
 @dataclass(frozen=True, slots=True)
 class Bundle:
-    """The files for every node: QNetd's authority (PEM), and certificate and key (PKCS #12, no password)."""
+    """The two files that every node imports.
+
+    ``authority`` is QNetd's CA certificate (PEM). ``pair`` contains the cluster's certificate and key (PKCS
+    #12, without a password).
+    """
 
     authority: bytes
     pair: bytes
@@ -57,7 +61,7 @@ class Request:
 
     @classmethod
     def make(cls, cluster: str) -> Request:
-        """Make a new key. It is an RSA key, like those of certutil(1)."""
+        """Make a request with a new key. The key is an RSA key, like those of certutil(1)."""
         key = rsa.generate_private_key(public_exponent=65537, key_size=2048)
         return cls(
             cluster,
@@ -68,7 +72,7 @@ class Request:
 
     @property
     def der(self) -> bytes:
-        """The PKCS #10 request. QNetd identifies the cluster by its common name."""
+        """The request in PKCS #10 format (DER). Its common name is the cluster's name, which QNetd checks."""
         name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, self.cluster)])
         request = x509.CertificateSigningRequestBuilder().subject_name(name).sign(self._key, hashes.SHA256())
         return request.public_bytes(serialization.Encoding.DER)

@@ -64,13 +64,13 @@ class Host(Protocol):
         ...
 
     async def sign(self, request: Request) -> Signed:
-        """Have a request signed."""
+        """Have QNetd's CA sign the cluster's certificate request."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Changer:
-    """The objects that the steps use."""
+    """The store, peers, journal and lock with which this node sets up or removes the QDevice."""
 
     store: Store
     peers: Peers
@@ -107,7 +107,10 @@ class Changer:
         await self.everywhere("follow", {}, FOLLOW_S)
 
     async def everywhere(self, what: str, parameters: dict[str, object], timeout: float) -> dict[str, object]:
-        """Call a QDevice method on every present node. Raises the first error, with the node's name."""
+        """Call a QDevice API method on every online node, and return the answers by node name.
+
+        If a call fails, raises the first error, with the node's name in its message.
+        """
 
         async def one(node: str) -> object:
             path = f"/kvorum/nodes/{node}/qdevice/{what}"
@@ -135,8 +138,9 @@ async def setup(
 ) -> None:
     """Set up the QDevice. Raises ``SequenceFailed`` after a failed setup was undone.
 
-    ``known_host`` (server and fingerprint) is stored for the next setup, unless it is empty. ``request`` is
-    the certificate request of a manual setup, which is already signed.
+    ``known_host`` is the SSH server's name and the fingerprint of its host key. It is saved for the next
+    setup, unless it is empty. ``request`` is the certificate request of a manual setup, which is already
+    signed.
     """
     changer.check_idle()
     old = bundle_in(changer.store)
@@ -185,7 +189,7 @@ async def _go_on(plan: Plan[S], steps: S, state: State) -> None:
 class _Setup:
     """The actions of the steps in ``SETUP``.
 
-    ``device`` is ``None`` for a setup that is only finished or undone.
+    ``device`` is ``None`` during recovery, when an interrupted setup is finished or undone.
     """
 
     changer: Changer
@@ -252,8 +256,8 @@ class _Setup:
     async def write_device(self) -> None:
         """Wait for quorum, then write the device to corosync.conf.
 
-        Importing the certificates has restarted corosync-qdevice if it was already running. A cluster that
-        needs the QDevice's vote has no quorum until that daemon is back.
+        The wait is needed when an existing QDevice is set up again: the previous step has restarted
+        corosync-qdevice, and a cluster that depends on its vote has no quorum until that daemon is back.
         """
 
         async def write() -> None:

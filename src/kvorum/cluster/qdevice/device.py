@@ -36,7 +36,7 @@ class Device:
     algorithm: Algorithm
     votes: int
     heuristics: str = ""
-    """A command that must succeed on a node for its partition to be preferred. Empty for none."""
+    """The heuristics command, or "" for none. QNetd prefers the partition in which it succeeds."""
     mode: HeuristicsMode = "on"
 
 
@@ -82,7 +82,10 @@ def with_device(configuration: Configuration, device: Device) -> Configuration:
 
 
 def without_device(configuration: Configuration) -> Configuration:
-    """Returns the next version of a configuration without its device, or the same one if it has none."""
+    """Returns the next version of a configuration, without the QDevice.
+
+    A configuration that has no QDevice is returned unchanged.
+    """
     quorum = configuration.document.section("quorum")
     old = quorum.section("device") if quorum else None
     if quorum is None or old is None:
@@ -104,9 +107,9 @@ def algorithm_of(configuration: Configuration) -> str:
 def check_setup(
     configuration: Configuration, address: str, online: Sequence[str], *, force: bool
 ) -> list[str]:
-    """Raise ``Conflict`` with all reasons against a setup.
+    """Check that a QDevice can be set up, and return warnings. Raises ``Conflict`` with all refusals.
 
-    ``force`` overrides an existing QDevice and offline nodes. These reasons are then returned as warnings.
+    With ``force``, an existing QDevice and offline nodes cause warnings instead of refusals.
     """
     refusals, doubts = [], []
     for node in configuration.nodes:
@@ -133,7 +136,7 @@ def check_setup(
 
 
 def advice(configuration: Configuration, algorithm: Algorithm) -> list[str]:
-    """Returns warnings about this combination of nodes and algorithm, as the manual recommends."""
+    """Returns warnings if the algorithm suits the cluster's number of nodes or their votes poorly."""
     count = len(configuration.nodes)
     found = []
     if algorithm == "lms":

@@ -1,8 +1,8 @@
 """Applies the store's QDevice settings on this node after every change, and retries after errors.
 
-So a node that was off during a setup, or joins later, gets its certificate and starts its daemon by itself.
-Nothing has to be undone on a node, because it removes what the store no longer has. A QDevice that an admin
-has set up by other means (without a certificate in the store) is not touched.
+So a node that was off during a setup, or joins later, gets its certificate and starts its daemon by itself. A
+failed setup needs no undo step on the nodes, because each node removes whatever the store no longer contains.
+A QDevice that an admin has set up by other means (without a certificate in the store) is not touched.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from kvorum.store import Store
 
 TRY_EVERY_S = 10.0
 LOOK_EVERY_S = 30.0
-"""Seconds between checks while the store does not change. They restore files that the node has lost."""
+"""Seconds between two checks while the store is unchanged. A check restores files that the node has lost."""
 FOLLOW_S = 15.0
 _CONFIGURATION = "corosync.conf"
 _logger = logging.getLogger(__name__)
@@ -94,7 +94,9 @@ class DeviceFollower:
         return Followed(certificate=bundle is not None, active=configured is not None)
 
     async def _start(self, configured: Configuration, fresh: bool) -> None:
-        """Start corosync-qdevice once Corosync has loaded the device, because it reads its settings there.
+        """Wait until Corosync has loaded the QDevice's settings, then start corosync-qdevice.
+
+        The daemon reads its settings from Corosync.
 
         A running daemon is restarted if the settings have changed or the certificate is new (``fresh``).
         """
@@ -118,7 +120,7 @@ class DeviceFollower:
             await asyncio.sleep(0.1)  # Corosync has no event for a reload
 
     def _configured(self) -> Configuration | None:
-        """Returns the configuration if it has this node and a device of model net."""
+        """Returns corosync.conf if it lists this node and a QDevice of model ``net``, else ``None``."""
         file = self._store.read(_CONFIGURATION)
         try:
             configuration = Configuration.read(file.text) if file is not None else None

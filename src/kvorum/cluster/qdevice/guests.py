@@ -1,6 +1,6 @@
-"""Finds the guest of this cluster that has an address, because a QDevice must not run on the cluster itself.
+"""Finds out whether an address belongs to a guest of this cluster. A QDevice must not run in such a guest.
 
-Such a QDevice fails together with the node that runs it. Without an agent in the guest, there are two clues:
+It would fail together with the node that runs the guest. The search needs no guest agent, and uses two clues:
 the IP addresses in the guest's configuration (cloud-init), and the MAC address in this node's neighbour
 table, if the node and the guest share a bridge. A guest behind a router is not found.
 """
@@ -59,9 +59,10 @@ async def guest_at(store: Store, address: str) -> Guest | None:
 
 
 def node_of_guest_at(address: str, etc_pve: Path, wait_s: float) -> str:
-    """Returns the node whose guest has the address, or an empty text. Reads /etc/pve without a daemon.
+    """Returns the node of the guest that has this address, or "" if there is no such guest.
 
-    It returns after ``wait_s`` even if the store or a name server hangs.
+    This function reads /etc/pve directly, without pvedaemon. It returns after ``wait_s`` even if the store or
+    a name server hangs.
     """
     found: list[Guest | None] = []
     looking = threading.Thread(
@@ -123,7 +124,7 @@ def _neighbours(numbers: frozenset[str], arp: Path) -> frozenset[str]:
     try:
         for line in arp.read_text().splitlines()[1:]:
             address, _, flags, hardware = line.split()[:4]
-            if address in numbers and int(flags, 16) & 2:  # complete: it has answered
+            if address in numbers and int(flags, 16) & 2:  # ATF_COM: the neighbour has answered
                 found.add(hardware.lower())
     except (OSError, ValueError):
         pass  # then only the configured addresses are used

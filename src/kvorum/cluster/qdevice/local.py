@@ -41,7 +41,7 @@ class LocalDevice:
         return self._certutil.exists()
 
     async def install(self) -> None:
-        """Install corosync-qdevice with apt. Raises ``KvorumError`` with its last line of output."""
+        """Install corosync-qdevice with apt. Raises ``KvorumError`` with the last line of apt's output."""
         apt = ["apt-get", "--quiet"]
         try:
             await _run([*apt, "update"], INSTALL_S)
@@ -50,7 +50,7 @@ class LocalDevice:
         await _run([*apt, "--yes", "--no-install-recommends", "install", "corosync-qdevice"], INSTALL_S)
 
     async def reach(self, address: str, port: int) -> str:
-        """Returns why this node can't reach QNetd, or an empty text."""
+        """Returns why this node can't reach QNetd, or "" if it can."""
         try:
             async with asyncio.timeout(REACH_S):
                 _, writer = await asyncio.open_connection(address, port)
@@ -75,7 +75,7 @@ class LocalDevice:
     async def import_bundle(self, bundle: Bundle) -> None:
         """Make a new certificate database from this bundle. An interrupted import is repeated completely.
 
-        A database from another source is kept as ``nssdb.before``. Raises ``KvorumError``.
+        An existing database that Kvorum did not create is kept as ``nssdb.before``. Raises ``KvorumError``.
         """
         if not self.installed():
             raise KvorumError("corosync-qdevice is missing on this node; run 'apt install corosync-qdevice'")
@@ -119,7 +119,7 @@ class LocalDevice:
             await systemd.disable([UNIT])
 
     def running_device(self) -> str:
-        """Returns the device's settings that this node's Corosync runs with, or an empty text."""
+        """Returns the QDevice settings that this node's Corosync runs with, or "" if there are none."""
         try:
             with Cmap() as cmap:
                 items = cmap.items("quorum.device.")
@@ -129,7 +129,7 @@ class LocalDevice:
 
 
 def cannot_run(command: str) -> str:
-    """Returns why this node can't run a command's program, or an empty text."""
+    """Returns why this node can't run the program of a command line, or "" if it can."""
     if not command.strip():
         return ""
     program = Path(command.split()[0])
@@ -139,7 +139,7 @@ def cannot_run(command: str) -> str:
 
 
 async def _run(argv: Sequence[str], timeout: float) -> None:
-    """Run a tool and wait for its end. Raises ``KvorumError`` with its last line of output."""
+    """Run a program until it exits. If it fails, raises ``KvorumError`` with the last line of its output."""
     environment = {
         "PATH": "/usr/sbin:/usr/bin:/sbin:/bin",
         "LC_ALL": "C.UTF-8",

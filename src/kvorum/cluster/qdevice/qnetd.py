@@ -128,14 +128,14 @@ class QnetdHost:
         return await self._shell.succeeds(["corosync-qnetd-tool", "-s"])
 
     async def served(self, cluster: str) -> int:
-        """Returns how many nodes of a cluster with this name QNetd serves now: 0 if it is not running."""
+        """Returns how many nodes of the named cluster are connected to QNetd, or 0 if QNetd is stopped."""
         if not await self._runs():
             return 0
         told = await self._shell.run(["corosync-qnetd-tool", "-l", "-c", cluster])
         return told.count(b"Node ID ")
 
     async def sign(self, request: Request) -> Signed:
-        """Have the request signed."""
+        """Have QNetd's CA sign the cluster's certificate request."""
         authority = await self._shell.run(["cat", f"{DATABASE}/qnetd-cacert.crt"])
         certificate = await self._shell.run(["sh", "-c", _SIGN, "sh", request.cluster], request.der)
         return Signed(authority_in(authority), certificate)

@@ -138,7 +138,10 @@ class SecureShell:
         return status == 0
 
     async def run(self, argv: Sequence[str], input: bytes = b"", *, timeout: float = COMMAND_S) -> bytes:
-        """Run a command and return its output. Raises ``ShellError`` with its last line of output."""
+        """Run a command and return its output.
+
+        If the command fails, raises ``ShellError`` with the last line that the command printed.
+        """
         status, out, err = await self._run(argv, input, timeout)
         if status != 0:
             words = (err.strip() or out.strip()).decode(errors="replace").splitlines()

@@ -17,7 +17,7 @@ class NotRunning(KvorumError):
 
 
 async def ask(socket: Path = SOCKET) -> dict[str, str]:
-    """Returns the lines of the daemon's verbose status, by label.
+    """Returns the verbose status of corosync-qdevice, as a mapping from each line's label to its value.
 
     Raises ``NotRunning``, and ``DeadlineExceeded`` if the daemon does not answer.
     """

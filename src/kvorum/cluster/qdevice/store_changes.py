@@ -22,9 +22,10 @@ async def wait_quorate(store: Store) -> None:
 async def until_written(
     store: Store, log: Callable[[str], None], change: Callable[[], Awaitable[None]]
 ) -> None:
-    """Repeat a change until it succeeds. It waits for quorum without a time limit, and logs that.
+    """Call ``change`` until it succeeds. Without quorum, log a line and wait, without a time limit.
 
-    ``change`` has to check the present state, because it may be called several times.
+    ``change`` must read the current state each time, because it may be called several times. Raises
+    ``Conflict`` after repeated conflicts with other changes.
     """
     met = 0
     while True:

@@ -19,7 +19,7 @@ _SHOWN = 8
 
 @dataclass(frozen=True, slots=True)
 class StoreAccess:
-    """Whether /etc/pve can be changed on this node, and the store's reason if not."""
+    """Whether /etc/pve can be changed on this node. If it can't, ``reason`` says why."""
 
     writable: bool
     reason: str = ""
@@ -32,7 +32,7 @@ class Explanation:
     quorate: bool
     """Whether Corosync has quorum."""
     writable: bool
-    """Whether configuration can be changed. This is ``quorate``, unless the store says otherwise."""
+    """Whether /etc/pve can be changed. If the store's state is unknown, this equals ``quorate``."""
     total: int
     """All votes of the cluster."""
     present: int
@@ -40,7 +40,7 @@ class Explanation:
     needed: int
     """The votes that make a quorum."""
     may_fail: int
-    """The number of voters that may fail at once, whichever they are. 0 without quorum."""
+    """How many voters, no matter which, may fail at once without ending quorum. 0 if there is no quorum."""
     fatal: tuple[str, ...]
     """The voters whose failure alone would end quorum."""
     missing: tuple[str, ...]
@@ -53,16 +53,16 @@ class Explanation:
     sentence: str
     """The state in one or two sentences."""
     sentences: tuple[str, ...]
-    """All sentences. ``sentence`` is the first."""
+    """The full explanation, starting with ``sentence``."""
 
 
 def explain(
     shape: Shape | Sequence[Voter], *, quorate: bool | None = None, store: StoreAccess | None = None
 ) -> Explanation:
-    """Explain the votes.
+    """Returns the explanation of the quorum for these voters.
 
-    ``quorate`` is Corosync's own state if it is known. It can differ from the votes, for example if Corosync
-    waits for all nodes.
+    ``quorate`` says whether Corosync reports quorum, or is ``None`` if that is unknown. Corosync's answer can
+    differ from what the votes suggest, for example while Corosync waits for all nodes.
     """
     shape = shape if isinstance(shape, Shape) else Shape(tuple(shape))
     can_fail, come_back = losses(shape), returns(shape)
@@ -123,7 +123,7 @@ def _head(
 
 
 def no_quorum(present: int, needed: int) -> str:
-    """Returns the sentence about missing votes, without what to do about it."""
+    """Returns the message that says how many votes are present and needed, without advice."""
     return (
         f"No quorum: {present} of the {needed} votes needed are here. Nothing can be changed, but "
         "running guests keep running."
@@ -162,7 +162,7 @@ def _way_back(shape: Shape, back: Sets) -> str:
 
 
 def _disagreement(quorate: bool, store: StoreAccess | None) -> list[str]:
-    """Returns a sentence if Corosync and the store differ."""
+    """Returns a message if Corosync has quorum but the store is read-only, or the other way round."""
     if store is None or store.writable == quorate:
         return []
     if store.writable:

@@ -18,7 +18,7 @@ LOOKS_MOST = 20_000
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """Any ``count`` of these voters."""
+    """A part of a set of voters: any ``count`` of the voters in ``names``."""
 
     count: int
     names: tuple[str, ...]
@@ -31,7 +31,7 @@ Sets: TypeAlias = tuple[tuple[Choice, ...], ...]
 def losses(shape: Shape) -> Sets:
     """Returns the smallest sets of present voters whose simultaneous failure ends quorum.
 
-    Empty without quorum.
+    The result is empty if the cluster has no quorum now.
     """
     if not holds(shape, shape.here, device=shape.device_here):
         return ()
@@ -45,7 +45,7 @@ def losses(shape: Shape) -> Sets:
 def returns(shape: Shape) -> Sets:
     """Returns the smallest sets of missing voters whose return restores quorum.
 
-    Empty with quorum, and if nothing would restore it.
+    The result is empty if the cluster has quorum, or if even the return of all voters would not restore it.
     """
     if holds(shape, shape.here, device=shape.device_here):
         return ()
@@ -98,7 +98,7 @@ def _spelled(kinds: Sequence[tuple[str, ...]], found: Sequence[tuple[int, ...]])
 
 
 def _heaviest(kinds: Sequence[tuple[str, ...]], hit: Callable[[frozenset[str]], bool]) -> tuple[int, ...]:
-    """Returns one set greedily: takes the voters with the most votes until ``hit`` is true."""
+    """Picks voters greedily, most votes first, until ``hit`` is true. Returns how many each group gave."""
     counts = [0] * len(kinds)
     taken: set[str] = set()
     for index, name in ((index, name) for index, kind in enumerate(kinds) for name in kind):

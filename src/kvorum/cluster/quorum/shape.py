@@ -32,7 +32,7 @@ class Device:
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """votequorum's options, under its own names."""
+    """The options of Corosync's votequorum. The field names are those of votequorum(5)."""
 
     two_node: bool = False
     wait_for_all: bool = False
@@ -48,7 +48,10 @@ class Shape:
     device: Device | None = None
     rules: Rules = Rules()
     expected: int | None = None
-    """The votes that Corosync expects, if that is not the sum (``pvecm expected``, last_man_standing)."""
+    """Corosync's expected votes, or ``None`` if they equal the sum of all votes.
+
+    ``pvecm expected`` and last_man_standing make the two differ.
+    """
     links: int = 0
     """The number of links between the nodes, or 0 if it is unknown."""
     ha: bool = False
@@ -83,7 +86,7 @@ class Shape:
 
 
 def votes(shape: Shape, nodes: Set[str], *, device: bool) -> int:
-    """Returns the votes of these nodes, and the QDevice's if ``device``."""
+    """Returns the sum of these nodes' votes, plus the QDevice's votes if ``device`` is true."""
     own = sum(node.votes for node in shape.nodes if node.name in nodes)
     return own + (shape.device.votes if device and shape.device else 0)
 
@@ -104,10 +107,10 @@ def holds(shape: Shape, nodes: Set[str], *, device: bool) -> bool:
 
 
 def goes_on(shape: Shape, sides: Sequence[Set[str]], reach_device: Collection[int]) -> tuple[bool, ...]:
-    """Returns which of several partitions have quorum.
+    """Returns, for each partition in ``sides``, whether it has quorum.
 
-    ``reach_device`` has the indexes of the partitions that reach the QDevice. The QDevice gives its vote to
-    the largest of them, and in a tie to the one with the lowest node id.
+    ``reach_device`` contains the indexes of the partitions that reach the QDevice. The QDevice gives its vote
+    to the largest of them, and in a tie to the one with the lowest node id.
     """
     order = {node.name: number for number, node in enumerate(shape.nodes)}
     asking = [index for index in reach_device if sides[index] and _grants(shape, sides[index])]

@@ -18,7 +18,7 @@ _logger = logging.getLogger(__name__)
 
 
 class LocalName:
-    """This node's name."""
+    """Reads and changes this node's host name."""
 
     def __init__(self, paths: Paths, host: Host, etc: Path = Path("/etc")) -> None:
         self._paths, self._host, self._etc = paths, host, etc
@@ -33,7 +33,7 @@ class LocalName:
         return self.kernel_name().partition(".")[0]
 
     def full_name(self, new: str) -> str:
-        """Returns the new name with the domain of the present one, if there is one."""
+        """Returns ``new`` with this node's domain appended, or ``new`` alone if there is no domain."""
         _, dot, domain = socket.getfqdn().partition(".")
         return f"{new}{dot}{domain}" if dot and domain and domain != "localdomain" else new
 
@@ -61,7 +61,7 @@ class LocalName:
             socket.sethostname(name)
 
     async def follow_corosync(self) -> None:
-        """Make Corosync use the files on disk: with a reload, or with a restart if it does not run."""
+        """Reload Corosync's configuration from disk. Restarts Corosync if a reload is not possible."""
         from kvorum.cluster.config_sync import running_version  # only pvedaemon needs this
 
         if await asyncio.to_thread(running_version) is None:

@@ -16,7 +16,7 @@ from kvorum.replication import failover
 
 FORMER = "renamed-nodes.json"
 KEPT = 100
-"""The number of former names that are kept. The oldest are removed first."""
+"""The maximum number of former names in the list. Beyond that, the oldest are dropped."""
 _HOST = re.compile(r"[^\s,]+")
 _BY_NODE = ("node_status", "node_request")
 """The JSON objects whose keys are nodes."""
@@ -31,12 +31,12 @@ class FormerName:
     old: str
     new: str
     time: int
-    """Unix seconds."""
+    """When the node was renamed, in Unix seconds."""
     by: str
 
 
 def read_former(text: str) -> tuple[FormerName, ...]:
-    """Returns the list, the oldest first. A text that can't be read counts as empty."""
+    """Parses ``renamed-nodes.json`` into its entries, the oldest first. An invalid text counts as empty."""
     try:
         return tuple(FormerName(r["old"], r["new"], int(r["time"]), r["by"]) for r in json.loads(text))
     except (ValueError, KeyError, TypeError):
@@ -50,7 +50,7 @@ def with_former(text: str, former: FormerName) -> str:
 
 
 def present_name(text: str, name: str) -> str:
-    """Returns the present name of the node that once had this name, or the name itself."""
+    """Returns the current name of the node that was once called ``name``, or ``name`` if there is none."""
     now = {row.old: row.new for row in read_former(text)}
     for _ in now:
         name = now.get(name, name)
@@ -150,7 +150,10 @@ def _json(text: str, old: str, new: str) -> str:
 
 
 def _deep(value: object, old: str, new: str, field: str = "") -> object:
-    """Only fields that hold nodes change, because a node may be called ``node`` or ``online``."""
+    """Rename the node in a JSON value, but only in fields that are known to hold node names.
+
+    Replacing every occurrence would be wrong, because a node may have a name such as ``node`` or ``online``.
+    """
     if isinstance(value, dict) and field in _BY_NODE:
         return {new if key == old else key: item for key, item in value.items()}
     if isinstance(value, dict):
@@ -180,4 +183,4 @@ _RENAMERS: Mapping[str, Callable[[str, str, str], str]] = {
     "priv/join-tokens.json": _json,
 }
 FILES = tuple(_RENAMERS)
-"""The files outside the node's own folder that may refer to it."""
+"""The files that may refer to a node, apart from those in the node's own folder."""

@@ -29,7 +29,7 @@ class Facts:
 def rename_refusals(
     configuration: Configuration | None, facts: Facts, new: str, *, force: bool = False
 ) -> list[str]:
-    """Returns why the node can't be called ``new``. ``force`` accepts that other nodes are off."""
+    """Returns why the node can't be renamed to ``new``. With ``force``, other nodes may be offline."""
     old, found = facts.node, []
     if new == old:
         return [f"node '{old}' already has this name"]

@@ -18,7 +18,7 @@ def restart_daemon(after_s: float, changing: asyncio.Lock) -> None:
     """Restarts this daemon through systemd after a delay.
 
     ``changing`` is locked while the node's cluster changes, for example during ``pvecm leave``. The restart
-    waits for the end of such a change, and no other one can start before it.
+    waits for the end of such a change, and then holds the lock so that no new change can begin.
     """
 
     async def restart() -> None:

@@ -1,9 +1,9 @@
 """Renames this node, step by step, and continues a renaming that was interrupted.
 
-The only point of no return is the transaction in the store, which the node commits itself while it is a
-member. Whether it succeeded can be found out later: from the store if there is quorum, and from the other
-nodes if this node's Corosync has ended because its version is old. All later steps are repeated until they
-succeed. Guests keep running.
+The commit point is the transaction in the store, which the node makes itself while it is a member. If the
+outcome of the transaction is unknown, the node looks it up in the store. If the node has no quorum, for
+example because its Corosync has exited with an outdated version, it asks the other nodes instead. All later
+steps are repeated until they succeed. Guests keep running.
 
 If the node loses power between two steps, its host name may not be in corosync.conf. A marker file records
 both names of the node, so that its store starts with either (``kvorum.store.rename_marker``).
@@ -33,7 +33,7 @@ _ASKED = "/kvorum/cluster/configuration"
 
 @dataclass(frozen=True, slots=True)
 class Renaming:
-    """The objects that the steps use."""
+    """The objects that a rename needs: the cluster's state, the local host name, and the other nodes."""
 
     cluster: Cluster
     local: LocalName
@@ -174,7 +174,7 @@ async def _asked(what: Renaming, node: str) -> str:
 
 
 def _newest(texts: Sequence[str], notes: dict[str, str]) -> str:
-    """Returns the newest configuration that has this node under its new name, or an empty text."""
+    """Returns the newest of the corosync.conf ``texts`` that lists this node under its new name, or ""."""
     found = []
     for text in texts:
         try:
@@ -196,14 +196,14 @@ def _others(text: str, notes: dict[str, str]) -> list[str]:
 
 
 async def _forget_folder(cluster: Cluster, old: str, who: str) -> None:
-    """Remove the empty folder of the old name, which the store may have made again after a power cut."""
+    """Remove the empty folder ``nodes/OLD``, which the store may have created again after a power cut."""
     operations = _emptied(cluster.store, f"nodes/{old}")
     if operations:
         await cluster.store.transact(operations, who=who)
 
 
 def _emptied(store: Store, path: str) -> list[Operation]:
-    """Returns the operations that delete a folder without files. Empty if it has files or does not exist."""
+    """Returns the operations that delete a folder tree, or none if the tree has files or does not exist."""
     parent, _, name = path.rpartition("/")
     if name not in store.names(parent):
         return []

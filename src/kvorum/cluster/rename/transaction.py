@@ -19,10 +19,10 @@ _ATTEMPTS = 5
 
 @dataclass(frozen=True, slots=True)
 class Draft:
-    """The operations that rename a node, and the expected state of the store."""
+    """The transaction that renames a node: its operations and its preconditions."""
 
     configuration: str
-    """The new text of corosync.conf, or an empty text without a cluster."""
+    """The new text of corosync.conf, or "" if the node is not in a cluster."""
     operations: tuple[Operation, ...]
     expect: tuple[Expect, ...]
 
@@ -30,7 +30,7 @@ class Draft:
 def draft(
     store: Store, old: str, new: str, who: str, now: float, addresses: Sequence[str], fqdn: str
 ) -> Draft:
-    """Returns the renaming for the store's present state. Raises ``Conflict`` if the node is not listed."""
+    """Returns the transaction that renames a node. Raises ``Conflict`` if corosync.conf lacks the node."""
     operations: list[Operation] = []
     expect: list[Expect] = []
     file, text = store.read(CONFIGURATION), ""

@@ -18,7 +18,11 @@ NTP keeps clocks within milliseconds.
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """One answer: the times of request and answer by this node's clock, and the other node's time."""
+    """One reading of another node's clock.
+
+    ``theirs_s`` is the other node's time. ``asked_s`` and ``answered_s`` are the times of the request and the
+    answer by this node's clock.
+    """
 
     asked_s: float
     theirs_s: float
@@ -49,7 +53,8 @@ def offset(answers: Sequence[Answer]) -> Offset | None:
 def wrong(here: str, offsets: Mapping[str, Offset], had: frozenset[str]) -> frozenset[str]:
     """Returns the nodes whose clocks differ from the median. With only two nodes, the other one is blamed.
 
-    ``had`` has the nodes that differed before.
+    ``had`` contains the nodes whose clocks were wrong at the last check. A lower limit applies to them
+    (hysteresis).
     """
     ahead = {here: 0.0} | {node: one.ahead_s for node, one in offsets.items()}
     ordered = sorted(ahead.values())

@@ -9,7 +9,10 @@ from kvorum.corosync import Cmap, CorosyncNotFound, Map
 
 
 def counted(keys: Sequence[Key]) -> dict[Key, Counted]:
-    """Returns the statistics of these links. Raises ``CorosyncError`` if Corosync is not running."""
+    """Returns the statistics of the links in ``keys``, by peer id and link number.
+
+    Links that Corosync does not use are left out. Raises ``CorosyncError`` if Corosync is not running.
+    """
     found = {}
     with Cmap(Map.STATISTICS) as cmap:
         for nodeid, link in keys:
@@ -33,9 +36,10 @@ def counted(keys: Sequence[Key]) -> dict[Key, Counted]:
 
 
 def link_lines(names: Sequence[tuple[int, str]], links: Sequence[int]) -> list[str]:
-    """Returns the table of links for ``pvecm status``. ``names`` has the other nodes' ids and names.
+    """Returns the lines of the link table in ``pvecm status``, or none if Corosync has no link statistics.
 
-    Empty if Corosync has no statistics of links. Raises ``CorosyncError`` if it is not running.
+    ``names`` contains the id and name of each other node. Raises ``CorosyncError`` if Corosync is not
+    running.
     """
     rows = counted([(nodeid, link) for nodeid, _ in names for link in links])
     if not rows:

@@ -20,7 +20,7 @@ SLOW_US, SLOW_OVER_US = 10_000, 6_000
 Latency matters because Corosync's token (timeout: 1 s) and every change pass through all nodes.
 """
 _LEAST_PINGS = 30
-"""With fewer pings, loss is not computed, because a single lost one would count too much."""
+"""The minimum number of pings from which loss is computed. With fewer, one lost ping would count too much."""
 
 Key: TypeAlias = tuple[int, int]
 """A peer's node id and a link's number."""
@@ -41,7 +41,7 @@ class Counted:
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """The statistics of all links at one moment, in seconds of a monotonic clock."""
+    """The statistics of all links at the time ``at``, which is in seconds of a monotonic clock."""
 
     at: float
     links: Mapping[Key, Counted]
@@ -58,7 +58,7 @@ class LinkState:
     connected: bool
     latency_us: int
     loss_percent: float | None
-    """``None`` if there were too few pings."""
+    """The percentage of lost pings, or ``None`` if there were too few pings to compute it."""
     downs: int
 
 
@@ -72,14 +72,18 @@ class Trouble:
 
 
 def kept(samples: tuple[Sample, ...], new: Sample) -> tuple[Sample, ...]:
-    """Returns the samples that are still needed, the oldest first. One may be older than the window."""
+    """Returns the samples of the last ``WINDOW_S`` seconds and the one before them, the oldest first."""
     young = [sample for sample in samples if new.at - sample.at < WINDOW_S]
     older = samples[: len(samples) - len(young)][-1:]
     return (*older, *young, new)
 
 
 def measured(samples: tuple[Sample, ...]) -> tuple[LinkState, ...]:
-    """Returns each link's state by the newest sample, and its loss since the oldest comparable sample."""
+    """Returns the state of each link in the newest sample.
+
+    Loss is counted from the oldest sample that is comparable, that is, taken after the last restart of the
+    link or the peer.
+    """
     newest = samples[-1]
     return tuple(
         LinkState(nodeid, link, now.connected, now.latency_us, _loss(samples, (nodeid, link)), now.downs)
@@ -91,7 +95,7 @@ def _loss(samples: tuple[Sample, ...], key: Key) -> float | None:
     now = samples[-1].links[key]
     for index, sample in enumerate(samples[:-1]):
         if any(key[0] in one.away for one in samples[index:]):
-            continue  # a peer that was away did not answer, and nothing was lost
+            continue  # pings to an offline peer don't count as loss
         before = sample.links.get(key)
         if before is None or before.pings > now.pings or before.pongs > now.pongs:
             continue  # Corosync or the link has restarted since then
@@ -108,9 +112,11 @@ def _loss(samples: tuple[Sample, ...], key: Key) -> float | None:
 def troubles(
     states: Collection[LinkState], members: Collection[int], had: Collection[Trouble]
 ) -> frozenset[Trouble]:
-    """Returns the faults of links to members. The quorum explanation reports missing nodes.
+    """Returns the faults of the links to the nodes in ``members``.
 
-    ``had`` has the earlier faults, which only end below a lower limit (hysteresis).
+    Links to offline nodes are ignored, because the explanation of the quorum reports those nodes. ``had``
+    contains the faults of the last check; each ends only when its value drops below a lower limit
+    (hysteresis).
     """
     found = set()
     for state in states:

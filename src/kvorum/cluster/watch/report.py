@@ -27,7 +27,7 @@ class ClockRow(msgspec.Struct, frozen=True, array_like=True):
     ahead_ms: float
     unsure_ms: float
     asked: int
-    """Unix seconds."""
+    """When the peer's clock was read, in Unix seconds."""
 
 
 class Warning(msgspec.Struct, frozen=True, array_like=True):

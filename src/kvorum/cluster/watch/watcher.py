@@ -1,9 +1,9 @@
 """Watches this node's links and its peers' clocks, publishes their state, and logs each change once.
 
-Links are read from Corosync's statistics every 10 s, because it has no event for them. Clocks are requested
-every minute over TLS. Publishing the time in the store would not work, because the delay of a published value
-is unknown, while the error of an answer is at most half its round trip. The request carries no ticket: a node
-whose clock is minutes off would refuse the ticket, and that is exactly the node to detect.
+The watcher polls Corosync's link statistics every 10 s, because Corosync has no event for them. Every minute,
+it asks each peer for its time over TLS. Publishing the time in the store would not work, because the delay of
+a published value is unknown, while the error of an answer is at most half its round trip. The request carries
+no ticket: a node whose clock is minutes off would refuse the ticket, and that is exactly the node to detect.
 """
 
 from __future__ import annotations
@@ -125,10 +125,10 @@ class Watcher:
         return Report(tuple(rows), tuple(told), tuple(found))
 
     def _say(self, report: Report) -> None:
-        """Log the beginning and the end of each fault once. One node also writes it to the cluster's log.
+        """Log the beginning and the end of each fault once.
 
-        For a link, this is the first of its two nodes by name. For a clock, it is the node whose clock is
-        wrong.
+        Only one node also writes the fault to the cluster's log. For a link, that is the one of its two nodes
+        whose name sorts first. For a clock, it is the node whose clock is wrong.
         """
         now = {(one.kind, one.nodes, one.link): one.sentence for one in report.warnings}
         for key in sorted(now.keys() - self._said, key=str):
