@@ -1,8 +1,8 @@
-"""Chooses the targets of a notification, in a separate process because of users' regular expressions.
+"""Chooses the targets of a notification. Users' regular expressions are evaluated in a child process.
 
 Some expressions, such as ``(a+)+!``, take hours for a short text, and can't be interrupted within a process.
-So the separate process is killed after a deadline. Then all rules with an expression count as a match, and no
-notification is lost.
+So the child process is killed after a deadline. All rules with an expression then count as a match, so that
+no notification is lost.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _EXPRESSION, _UNREAD = "regex:", "slow:"
 
 
 class Question(msgspec.Struct, frozen=True):
-    """The input of the separate process."""
+    """The input of the child process that chooses the targets: the configuration and a notification."""
 
     text: str
     """The content of notifications.cfg."""
@@ -35,7 +35,7 @@ class Question(msgspec.Struct, frozen=True):
 
 
 def answer(question: Question) -> tuple[str, ...]:
-    """Returns the names of the targets."""
+    """Returns the names of the targets that get the notification. Runs in this process, with no deadline."""
     moment = datetime.datetime.fromtimestamp(question.notification.timestamp)
     return targets_of(Configuration.parse(question.text), question.notification, moment)
 

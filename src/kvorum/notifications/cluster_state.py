@@ -27,7 +27,11 @@ class LostNodes:
         self._since: dict[str, float] = {}
 
     def look(self, membership: Membership, told: Collection[str], now: float) -> set[str]:
-        """Returns the lost nodes. A reported node stays lost until it answers."""
+        """Returns the nodes that have been offline for ``LOST_AFTER_S``.
+
+        ``told`` contains the nodes that were already reported. They count as lost for as long as they are
+        offline.
+        """
         silent = {member.name for member in membership.members if not member.online}
         self._since = {name: min(self._since.get(name, now), now) for name in silent}
         return {name for name, since in self._since.items() if name in told or now - since >= LOST_AFTER_S}
@@ -79,7 +83,10 @@ def node_lost(names: Sequence[str], membership: Membership) -> Event:
 
 
 def full_storages(records: Mapping[str, Sequence[StorageRecord]], told: Collection[str]) -> set[str]:
-    """Returns the storages that are nearly full, as ``NAME`` if they are shared, else as ``NAME NODE``."""
+    """Returns the nearly full storages, as ``STORAGE`` if shared and as ``STORAGE NODE`` if local.
+
+    ``told`` contains the storages that were already reported, in the same form.
+    """
     shares = _shares(records)
     silent = {key for key in told if key not in shares}  # its node may be off
     return silent | {

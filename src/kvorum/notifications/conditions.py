@@ -2,10 +2,10 @@
 
     conditions.add("backup-overdue", look, make)
 
-``look`` returns the objects that the condition applies to now, such as the ids of VMs. ``make`` turns the new
-ones into one event. A file in the store lists the reported objects. The node that adds an object to this file
-reports it, so a change of the reporting node causes no second notification. An object is removed from the
-file when the condition no longer applies to it.
+``look`` returns the objects that the condition applies to now, such as the ids of VMs. ``make`` builds one
+event from the objects that have not been reported yet. A file in the store lists the reported objects. Only
+the node that adds an object to this file reports it, so no object is reported twice when another node takes
+over the checks. An object is removed from the file when the condition no longer applies to it.
 """
 
 from __future__ import annotations
@@ -31,9 +31,12 @@ INTERVAL_S = 30.0
 """Seconds between two checks of the conditions, unless a watched file changes earlier."""
 
 Reported = Mapping[str, tuple[str, ...]]
-"""The name of each condition, with the objects that were reported."""
+"""Maps the name of each condition to the objects that have already been reported for it."""
 Look = Callable[[Collection[str], float], Awaitable[Collection[str]]]
-"""Returns the objects that a condition applies to. Gets the reported ones, and the time in Unix seconds."""
+"""A function that returns the objects that a condition applies to now.
+
+Its arguments are the objects that were already reported, and the time in Unix seconds.
+"""
 Make = Callable[[Sequence[str]], Event]
 
 
@@ -44,7 +47,7 @@ class _Condition:
 
 
 class Conditions:
-    """The registered conditions, which the online node with the lowest id checks."""
+    """Checks the registered conditions periodically, but only on the online node with the lowest id."""
 
     def __init__(
         self,
@@ -83,7 +86,10 @@ class Conditions:
                         await self._changed.wait()
 
     async def check(self, name: str) -> None:
-        """Report the new objects of a condition. Raises ``KvorumError`` without quorum."""
+        """Check a condition, and report the objects that it newly applies to.
+
+        Raises ``KvorumError`` without quorum.
+        """
         condition = self._conditions[name]
         file = self._store.read(FILE)
         told = _read(file.data if file is not None else b"{}")

@@ -21,7 +21,7 @@ PRIVATE_FILE = "priv/notifications.cfg"
 
 MATCHER = "matcher"
 SECRETS: Mapping[str, str] = {"smtp": "password", "gotify": "token", "webhook": "secret"}
-"""Each type of target, with the key that is stored in the private file."""
+"""Maps each type of target that has a secret to the option that holds the secret in the private file."""
 TARGETS = ("sendmail", *SECRETS)
 LISTS = frozenset(
     {"header", "mailto", "mailto-user", "match-calendar", "match-field", "match-severity", "secret", "target"}
@@ -65,12 +65,12 @@ class Entry:
         return self.section.values(key)
 
     def secrets(self) -> tuple[str, ...]:
-        """Returns the password, the token or the secrets."""
+        """Returns the target's secret values: an SMTP password, a Gotify token, or a webhook's secrets."""
         return self.private.values(SECRETS[self.type]) if self.private is not None else ()
 
 
 def _values(section: Section) -> dict[str, tuple[str, ...]]:
-    """Returns all values of each option, also of those that are repeated."""
+    """Maps each option of a section to all its values. A repeated option has several."""
     return {key: section.values(key) for key in section.options}
 
 
@@ -128,7 +128,10 @@ class Configuration:
         delete: Collection[str] = (),
         secrets: Sequence[str] | None = None,
     ) -> Configuration:
-        """Returns a copy with other options. ``secrets`` replace the former ones, if they are given."""
+        """Returns a copy in which ``entry`` has the new ``settings`` and lacks the options in ``delete``.
+
+        If ``secrets`` is given, it replaces the entry's secrets.
+        """
         if not self._written(entry):
             options = _values(entry.section.changed(settings, delete))
             changed = replace(self, file=self.file.with_section(entry.type, entry.name, options))
@@ -139,7 +142,7 @@ class Configuration:
         return changed if secrets is None else changed._with_secrets(entry.type, entry.name, secrets)
 
     def without(self, entry: Entry) -> Configuration:
-        """Returns a copy without an entry and its secrets. A built-in entry gets its original settings."""
+        """Returns a copy without an entry and its secrets. A built-in entry is reset to its defaults."""
         file = self.file
         if self._written(entry):
             file = file.without(entry.section)

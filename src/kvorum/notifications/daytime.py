@@ -13,16 +13,16 @@ _DAY_MINUTES = 24 * 60
 
 @dataclass(frozen=True, slots=True)
 class Daytime:
-    """Weekdays with a time span, in minutes of the day. ``end`` is exclusive."""
+    """A time span on certain weekdays. ``start`` and ``end`` (exclusive) are minutes since midnight."""
 
     days: frozenset[int]
-    """0 is Monday."""
+    """The weekdays, from 0 (Monday) to 6 (Sunday)."""
     start: int
     end: int
 
     @classmethod
     def parse(cls, text: str) -> Daytime:
-        """Parse ``[DAYS] [TIME-TIME]``. Raises ``ValueError`` with a sentence."""
+        """Parse ``[DAYS] [TIME-TIME]``. Raises ``ValueError`` with a message for the user."""
         days, start, end = frozenset(range(7)), 0, _DAY_MINUTES
         words = text.lower().split()
         if words and words[0][0].isalpha():

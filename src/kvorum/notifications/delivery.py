@@ -1,8 +1,8 @@
 """Delivers this node's notifications, which wait in files until their targets have accepted them.
 
 Because of this queue, the sender of an event never waits for a server. If the daemon dies between the
-delivery and the removal of the file, the target gets the notification twice. Mails then have the same
-Message-ID.
+delivery and the removal of the file, the target gets the notification twice. Both copies of a mail then have
+the same Message-ID.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ from kvorum.notifications.waiting import GIVE_UP_S, MOST, Waiting, delivered, fa
 log = logging.getLogger(__name__)
 
 LONGEST_WAIT_S = 60.0
-"""Seconds after which the queue is checked again in any case, because the clock may have been changed."""
+"""The maximum time between two checks of the queue, in seconds. The system clock may change during a wait."""
 Send = Callable[[Waiting], Awaitable[None]]
 """Delivers a notification. Raises ``KvorumError``."""
 
 
 class Deliveries:
-    """The notifications that wait on this node."""
+    """This node's queue of notifications. It keeps them on disk, sends them, and retries after failures."""
 
     def __init__(
         self, folder: Path, send: Send, note: Callable[[str], None], clock: Callable[[], float] = time.time

@@ -15,7 +15,7 @@ class DeliveryError(KvorumError):
 
 
 class Refused(DeliveryError):
-    """The server refuses this notification. ``mailto`` has the recipients who did not get it."""
+    """The server refuses this notification. If it refused only some recipients, ``mailto`` lists them."""
 
     def __init__(self, sentence: str, mailto: tuple[str, ...] = ()) -> None:
         super().__init__(sentence)

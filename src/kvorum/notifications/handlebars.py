@@ -21,7 +21,10 @@ Helper = Callable[..., object]
 MOST_CHARACTERS = 1 << 20
 """The maximum length of a result, so that no template can fill the memory."""
 _COST = 50
-"""Each variable and each loop iteration counts as this many characters, which limits the run time."""
+"""The number of characters that each variable and each loop iteration adds to the counted length.
+
+This way, ``MOST_CHARACTERS`` also limits the run time of a template that produces little text.
+"""
 _TAG = re.compile(
     r"\{\{!--.*?--~?\}\}|\{\{\{(?P<raw>[^{}]*)\}\}\}|\{\{(?P<left>~?)(?P<tag>[^{}]*?)(?P<right>~?)\}\}",
     re.DOTALL,
@@ -59,7 +62,7 @@ HELPERS: Mapping[str, Helper] = {
     "human-bytes": _size,
     "duration": _duration,
 }
-"""The helpers of all templates."""
+"""The helper functions that every template can call, by name."""
 
 
 @dataclass(slots=True)

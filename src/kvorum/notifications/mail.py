@@ -16,9 +16,9 @@ AUTHOR = "Kvorum"
 
 
 def recipients(mailto: Iterable[str], users: Iterable[str], addresses: Mapping[str, str]) -> tuple[str, ...]:
-    """Returns the mail addresses of a target, each once. ``addresses`` has the addresses of users.
+    """Returns the addresses in ``mailto`` and those of ``users``, without duplicates.
 
-    Raises ``KvorumError`` if there is none.
+    ``addresses`` maps user names to mail addresses. Raises ``KvorumError`` if no recipient results.
     """
     users = tuple(users)
     found = tuple(dict.fromkeys([*mailto, *(addresses[user] for user in users if addresses.get(user))]))
@@ -35,9 +35,9 @@ def recipients(mailto: Iterable[str], users: Iterable[str], addresses: Mapping[s
 def compose(
     notification: Notification, sender: str, author: str, to: Sequence[str], message_id: str
 ) -> EmailMessage:
-    """Returns a mail. The same ``message_id`` for each attempt lets a server drop duplicates.
+    """Returns the mail for a notification. Raises ``KvorumError`` for an invalid address.
 
-    Raises ``KvorumError`` for a wrong address.
+    Pass the same ``message_id`` for each attempt, so that a server can drop duplicates.
     """
     mail = EmailMessage(policy=email.policy.SMTP)
     name, address = parseaddr(sender)

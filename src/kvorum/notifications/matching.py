@@ -32,7 +32,10 @@ def targets_of(
 
 
 def matches(matcher: Entry, notification: Notification, moment: datetime.datetime) -> bool:
-    """Returns whether a matcher applies to a notification. A rule that can't be read keeps nothing back."""
+    """Returns whether a matcher applies to a notification.
+
+    An invalid rule counts in favour of sending: as true, or as false if the matcher is inverted.
+    """
     results, inverted = [], matcher.flag("invert-match")
     for key, make in RULES.items():
         for text in matcher.all(key):
@@ -45,7 +48,7 @@ def matches(matcher: Entry, notification: Notification, moment: datetime.datetim
 
 
 def problems(text: str) -> Iterable[str]:
-    """Returns a sentence for each rule of notifications.cfg that can't be read, with its line."""
+    """Yields a message with the line number for each invalid rule in the text of notifications.cfg."""
     for section in Configuration.parse(text).file.sections:
         for key, make in RULES.items() if section.type == MATCHER else ():
             for value in section.values(key):
@@ -56,7 +59,7 @@ def problems(text: str) -> Iterable[str]:
 
 
 def field_rule(text: str) -> Rule:
-    """Returns the rule of ``match-field``. Raises ``ValueError`` with a sentence."""
+    """Parses the value of a ``match-field`` option. Raises ``ValueError`` with a message for the user."""
     match = _FIELD.fullmatch(text)
     if match is None:
         raise ValueError(
@@ -77,7 +80,7 @@ def field_rule(text: str) -> Rule:
 
 
 def severity_rule(text: str) -> Rule:
-    """Returns the rule of ``match-severity``. Raises ``ValueError`` with a sentence."""
+    """Parses the value of a ``match-severity`` option. Raises ``ValueError`` with a message for the user."""
     wanted = frozenset(part.strip() for part in text.split(","))
     if wrong := sorted(wanted.difference(SEVERITIES)):
         raise ValueError(f"'{wrong[0]}' is not a severity; use {', '.join(SEVERITIES)}")
@@ -85,7 +88,7 @@ def severity_rule(text: str) -> Rule:
 
 
 def calendar_rule(text: str) -> Rule:
-    """Returns the rule of ``match-calendar``. Raises ``ValueError`` with a sentence."""
+    """Parses the value of a ``match-calendar`` option. Raises ``ValueError`` with a message for the user."""
     daytime = Daytime.parse(text)
     return lambda notification, moment: daytime.contains(moment)
 
@@ -95,4 +98,4 @@ RULES: dict[str, Callable[[str], Rule]] = {
     "match-field": field_rule,
     "match-calendar": calendar_rule,
 }
-"""The keys of a matcher's rules."""
+"""Maps each rule option of a matcher to the function that parses its value."""

@@ -25,14 +25,14 @@ class Event:
 
 
 class Notification(msgspec.Struct, frozen=True):
-    """The text about an event. Queues store it, so the format is append-only."""
+    """The message about an event, ready to send. It is stored in the queue, so fields may only be added."""
 
     title: str
     message: str
     severity: str
     timestamp: int
-    """Unix seconds of the event."""
+    """The time of the event, in Unix seconds."""
     fields: Mapping[str, str]
-    """``type`` and the fields of the event."""
+    """The values that matchers compare: the event's fields, and its type under the key ``type``."""
     html: str = ""
     """The message as HTML, if there is a template for it."""

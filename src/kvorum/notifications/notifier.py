@@ -28,7 +28,7 @@ def configuration(store: Store) -> Configuration:
 
 
 class Notifier:
-    """The notifications of this node."""
+    """Turns this node's events into notifications, and queues them for their targets."""
 
     def __init__(
         self, store: Store, senders: Senders, deliveries: Deliveries, clock: Callable[[], float] = time.time
@@ -39,7 +39,7 @@ class Notifier:
         self._clock = clock
 
     async def tell(self, event: Event) -> None:
-        """Deliver an event to the targets that the matchers choose."""
+        """Queue a notification about an event for each target that the matchers choose."""
         notification = self._made(event)
         file = self._store.read(FILE)
         for name in await choose(Question(readable(file.text) if file else "", notification)):

@@ -32,7 +32,7 @@ class Senders:
     """Delivers notifications to targets. ``sendmail`` is the program for local mail."""
 
     def __init__(self, store: Store, hostname: str, sendmail: Path = SENDMAIL) -> None:
-        """``hostname`` is the full name of this node, for the addresses of senders."""
+        """``hostname`` is this node's fully qualified name. The default sender is ``root@HOSTNAME``."""
         self.hostname = hostname
         self._store = store
         self._sendmail = sendmail
@@ -42,7 +42,8 @@ class Senders:
     ) -> None:
         """Deliver a notification. If ``mailto`` is given, only these recipients of the target get it.
 
-        ``id`` is the same for each attempt. Raises ``KvorumError``.
+        ``id`` becomes part of a mail's Message-ID, and must be the same for each attempt. Raises
+        ``KvorumError``.
         """
         try:
             async with asyncio.timeout(DEADLINE_S):

@@ -1,8 +1,8 @@
 """Decides which waiting notification is sent next, and when a failed one is repeated. Pure.
 
-A failed notification is repeated after ten seconds, and then after twice as long each time, up to an hour.
-After two days, it is dropped. If a server can't be reached, its other notifications wait too. As soon as the
-server accepts one notification, the others follow.
+A failed delivery is retried after ten seconds. The pause then doubles with each failure, up to an hour. After
+two days, the notification is dropped. If a target's server can't be reached, all notifications for that
+target wait. As soon as the server accepts one of them, the others are sent too.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ MOST = 1000
 
 
 class Waiting(msgspec.Struct, frozen=True):
-    """One notification for one target. It is stored as JSON, so the format is append-only."""
+    """A queued notification for one target. It is stored as JSON, so fields may only be added."""
 
     id: str
     target: str
@@ -31,7 +31,7 @@ class Waiting(msgspec.Struct, frozen=True):
     since: float
     """The time of the event, in Unix seconds."""
     mailto: tuple[str, ...] = ()
-    """The recipients who have not received the notification yet. Empty means all of the target's."""
+    """The recipients who have not received the notification yet. If empty, all recipients of the target."""
     due: float = 0.0
     attempts: int = 0
     refused: bool = False
@@ -41,13 +41,16 @@ class Waiting(msgspec.Struct, frozen=True):
 def next_due(
     waiting: Iterable[Waiting], busy: Collection[str], now: float
 ) -> tuple[list[Waiting], float | None]:
-    """Returns the oldest due notification of each target that is not busy, and when the next one is due."""
+    """Returns the notifications to send now, and the time at which the next one is due (or ``None``).
+
+    The list contains the oldest due notification of each target, except for the targets in ``busy``.
+    """
     first: dict[str, Waiting] = {}
     later: list[float] = []
     for each in sorted(waiting, key=lambda each: (each.since, each.id)):
         if each.target in busy:
             continue
-        # A clock that was set back must not delay it.
+        # A due time too far in the future means that the clock was set back, so don't wait for it.
         if each.due <= now or each.due > now + LONGEST_PAUSE_S:
             first.setdefault(each.target, each)
         else:
@@ -56,7 +59,10 @@ def next_due(
 
 
 def delivered(waiting: Mapping[str, Waiting], done: Waiting) -> dict[str, Waiting]:
-    """Returns the notifications that still wait after a successful delivery."""
+    """Returns the queue without the delivered notification ``done``.
+
+    The target's other notifications become due at once, except for those that its server has refused.
+    """
     return {
         id: replace(each, due=0.0) if each.target == done.target and not each.refused else each
         for id, each in waiting.items()
@@ -67,7 +73,11 @@ def delivered(waiting: Mapping[str, Waiting], done: Waiting) -> dict[str, Waitin
 def failed(
     waiting: Mapping[str, Waiting], tried: Waiting, now: float, *, refused: bool, mailto: tuple[str, ...] = ()
 ) -> dict[str, Waiting]:
-    """Returns the notifications that still wait after a failure, without the failed one if it is dropped."""
+    """Returns the queue after a failed attempt to send ``tried``.
+
+    The notification is scheduled for a retry, or dropped after ``GIVE_UP_S``. If the server could not be
+    reached (``refused`` is false), the target's other notifications are postponed too.
+    """
     pause = min(LONGEST_PAUSE_S, FIRST_PAUSE_S * 2.0 ** min(tried.attempts, 10))
     left = dict(waiting)
     if now - tried.since >= GIVE_UP_S:

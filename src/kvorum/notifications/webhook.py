@@ -22,7 +22,7 @@ from kvorum.notifications.handlebars import TemplateError, render
 from kvorum.notifications.model import Notification
 
 PRIORITIES: Mapping[str, int] = {"info": 1, "notice": 3, "warning": 5, "error": 9, "unknown": 3}
-"""Gotify's priorities. From 4 the app makes a sound, from 8 a louder one."""
+"""Maps severities to Gotify's priorities. The app makes a sound from 4 on, and a louder one from 8 on."""
 _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 
 

@@ -16,7 +16,7 @@ FOLDER = "notification-templates/default"
 """The folder of the users' templates in /etc/pve."""
 
 Read = Callable[[str], str | None]
-"""Returns the text of a user's template by its file name."""
+"""A function that returns the text of a user's template by its file name, or ``None`` if there is none."""
 
 BUILT_IN: Mapping[str, tuple[str, str]] = {
     "vzdump": (
@@ -127,7 +127,7 @@ VMs are paused when no space is left on their storage.
         "This is a test of the notification target '{{target}}', sent by node '{{hostname}}'.\n",
     ),
 }
-"""Subject and body of each type of event."""
+"""The built-in templates for the subject and the body, by type of event."""
 
 
 def notification(
@@ -135,7 +135,7 @@ def notification(
 ) -> tuple[Notification, list[str]]:
     """Returns the notification about an event, and a sentence for each of the users' templates that failed.
 
-    ``common`` has the values that all templates can use.
+    ``common`` contains the values that all templates can use.
     """
     problems: list[str] = []
     values = {**common, **event.fields, **event.data, "severity": event.severity, "timestamp": timestamp}

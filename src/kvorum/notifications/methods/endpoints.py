@@ -68,7 +68,7 @@ _SERVER, _MODE = "The mail server.", "How the connection is encrypted."
 
 
 class Mail(Common):
-    """The parameters of both types of mail."""
+    """The parameters that sendmail and SMTP targets have in common."""
 
     author: Line | None = Field(None, description="The name of the sender.")
     mailto: Annotated[Lines, each(_address)] | None = Field(
@@ -155,7 +155,7 @@ _KINDS = (
 
 
 def _declare(kind: _Kind) -> None:
-    """Declare the five methods of a type."""
+    """Declare the API methods that list, read, create, change and delete the targets of one type."""
     path = f"/cluster/notifications/endpoints/{kind.name}"
 
     async def listed(ctx: Context, p: NoParameters) -> list[Row]:
@@ -214,7 +214,7 @@ def shown(target: Entry) -> Row:
 
 
 def _secrets(type: str, given: dict[str, Any], target: Entry | None) -> tuple[str, ...] | None:
-    """Take the secrets out of the settings and return them. Returns ``None`` if they are unchanged."""
+    """Remove the secrets from the settings ``given`` and return them, or ``None`` if none were given."""
     found = given.pop(SECRETS.get(type, ""), None)
     if found is None or isinstance(found, str):
         return None if found is None else (found,)

@@ -70,7 +70,7 @@ class Common(Named):
 
 
 class Changed(Parameters):
-    """The parameters of all changes."""
+    """The parameters that every update of a target or matcher accepts."""
 
     delete: TextList = Field((), description="Settings to remove.")
     digest: str | None = Field(
@@ -86,7 +86,7 @@ Origin = Literal["user-created", "builtin", "modified-builtin"]
 def settings(p: Parameters) -> tuple[dict[str, str | tuple[str, ...]], set[str]]:
     """Returns the settings in the format of the file, and the names of the settings to remove.
 
-    An empty text removes a setting.
+    A parameter with an empty value also removes its setting.
     """
     found: dict[str, str | tuple[str, ...]] = {}
     gone = set(getattr(p, "delete", ()))
@@ -105,7 +105,7 @@ def settings(p: Parameters) -> tuple[dict[str, str | tuple[str, ...]], set[str]]
 
 
 def row(entry: Entry) -> Row:
-    """Returns an entry for a client, without secrets."""
+    """Returns a target or matcher as the API shows it, without secrets."""
     found: Row = {"name": entry.name}
     for key, value in entry.section.options.items():
         if key in LISTS:
@@ -134,7 +134,7 @@ def with_digest(ctx: Context, found: Row) -> Row:
 async def write(
     ctx: Context, edit: Callable[[Configuration], Configuration], digest: str | None = None
 ) -> None:
-    """Change the files. Raises ``Conflict`` if somebody else changes them at the same time."""
+    """Apply ``edit`` to both configuration files. Raises ``Conflict`` after a concurrent change."""
     files = {path: ctx.store.read(path) for path in (FILE, PRIVATE_FILE)}
     expect = [Expect.as_read(path, file) for path, file in files.items()]
     if digest:
