@@ -1,7 +1,8 @@
 """The tasks of this node on disk: ``log/tasks/{active,index,index.1}`` and one log file for each task.
 
-The directory of a task's log is the last hexadecimal digit of its start time. ``active`` lists the running
-tasks. ``index`` has a line for each task that has ended, and becomes ``index.1`` when it is full.
+A task's log is in a subdirectory named after the last hexadecimal digit of the task's start time. ``active``
+lists the running tasks. ``index`` has a line for each task that has ended, and becomes ``index.1`` when it is
+full.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ class Archive:
     def append(self, record: TaskRecord) -> None:
         """Record a task that has ended.
 
-        If a power failure left an incomplete line, the record starts a new one.
+        If a power failure has left an incomplete last line in ``index``, the record is written on a new line.
         """
         index = self.directory / "index"
         torn = "" if ends_whole(index) else "\n"
@@ -74,7 +75,7 @@ class Archive:
         return next((record for record in self.ended() if record.upid == upid), None)
 
     def told_end(self, upid: Upid) -> str | None:
-        """Returns the status in the last line of a task's log, or ``None`` if the log has no end."""
+        """Returns the final status from the last line of a task's log, or ``None`` if there is none."""
         last = (self.log_lines(upid) or [""])[-1]
         if last.startswith("TASK ERROR: "):
             return last.removeprefix("TASK ERROR: ")
@@ -83,7 +84,8 @@ class Archive:
     def log_lines(self, upid: Upid) -> list[str] | None:
         """Returns the complete lines of a task's log, or ``None`` if there is no such log.
 
-        An incomplete last line is left out, since readers count lines.
+        An incomplete last line is left out: clients continue by line number, and would miss the rest of that
+        line.
         """
         try:
             text = self.log_file(upid).read_text(encoding="utf-8", errors="replace")

@@ -17,8 +17,7 @@ log = logging.getLogger(__name__)
 KEY = "tasks"
 REPEAT_S = 20.0
 TTL_S = 30 * 86400.0
-"""Seconds for which the tasks of a node are listed after it has disappeared. They are in the
-store's memory only."""
+"""Seconds for which an offline node's tasks stay in the list. The store keeps them in memory only."""
 SETTLE_S = 0.05
 """Seconds for which changes are gathered before they are published."""
 

@@ -37,7 +37,7 @@ class SocketQuestion(Parameters):
 
 
 class ConsoleOffer(TypedDict):
-    """The data with which a client connects to a console."""
+    """The port number, ticket and task id that a client gets when it requests a console."""
 
     port: int
     ticket: str
@@ -71,7 +71,7 @@ class Console:
         default_factory=lambda: asyncio.get_running_loop().create_future()
     )
     ended: asyncio.Future[str] = field(default_factory=lambda: asyncio.get_running_loop().create_future())
-    """The reason for the end, which is sent to the client; empty if there is none."""
+    """Resolves when the console ends. Its result is the reason that is sent to the client, or "" for none."""
 
 
 class Consoles:
@@ -81,7 +81,7 @@ class Consoles:
         self._open: dict[int, Console] = {}
 
     def reserve(self, user: str, wanted: Wanted) -> Console:
-        """Returns a new console for a user. Raises ``KvorumError`` if too many are open."""
+        """Reserves a port number and returns a new console. Raises ``KvorumError`` if too many are open."""
         for port in PORTS:
             if port not in self._open:
                 self._open[port] = Console(port, user, wanted)
@@ -125,7 +125,7 @@ class Consoles:
 
 
 def offer(ctx: Context, wanted: Wanted) -> ConsoleOffer:
-    """Start the task of a console for the caller."""
+    """Start a console's task for the caller, and return the port number and ticket for the websocket."""
     user, consoles = ctx.identity.name, ctx.service(Consoles)
     ticket = ctx.service(Authentication).console_ticket(user, wanted.path)
     console = consoles.reserve(user, wanted)
@@ -169,7 +169,7 @@ def taken(ctx: Context, question: SocketQuestion, path: str) -> Conversation:
 async def said(socket: WebSocket) -> AsyncIterator[Frame]:
     """Yields the messages of a terminal client until it disconnects.
 
-    Raises ``KvorumError`` for invalid ones.
+    Raises ``KvorumError`` if a message is invalid.
     """
     frames = Frames()
     while (data := await socket.receive()) is not None:

@@ -54,7 +54,7 @@ class Follower:
         state: Callable[[], tuple[TaskRecord, asyncio.Event | None]],
         unsaved: Callable[[], Sequence[str]] = tuple,
     ) -> None:
-        """``unsaved`` returns the lines after those in the file, while the file can't be written."""
+        """``unsaved`` returns the newest lines, which are only in memory while the file is unwritable."""
         self._file = file
         self._state = state
         self._unsaved = unsaved
@@ -99,7 +99,7 @@ class Follower:
             return False
 
     def _read(self) -> list[News]:
-        """Returns the new complete lines, at most about ``READ_BYTES``."""
+        """Returns the complete lines that are new since the last call. Reads at most ``READ_BYTES``."""
         try:
             with self._file.open("rb") as stream:
                 stream.seek(self._offset)

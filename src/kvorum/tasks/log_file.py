@@ -1,7 +1,7 @@
 """The log of a running task.
 
-If the log can't be written, the task continues. Its lines are then kept in memory for readers and copied to
-the journal, and are added to the file when that is possible again.
+If the log file can't be written, the task continues. New lines are then kept in memory, where readers can see
+them, and are copied to the system journal. They are appended to the file as soon as it is writable again.
 """
 
 from __future__ import annotations
@@ -19,9 +19,12 @@ from kvorum.core.whole_lines import append, open_log
 log = logging.getLogger(__name__)
 
 MAX_BYTES = 32 << 20
-"""The maximum size of a log. Further lines are dropped, with a note. The end of the task is still written."""
+"""The maximum size of a log. Further lines are dropped with a note, except for the final status line."""
 MOST_UNSAVED = 2000
-"""The maximum number of lines that are kept in memory for the file. Older ones are only in the journal."""
+"""The maximum number of lines that wait in memory while the log file can't be written.
+
+Older lines remain only in the system journal.
+"""
 
 
 class TaskLogFile:
@@ -83,9 +86,9 @@ class TaskLogFile:
         self._write([line])
 
     def _write(self, lines: list[str]) -> None:
-        """Append the lines after those that are waiting.
+        """Append the unsaved lines and then ``lines`` to the file.
 
-        If the disk refuses them, log them to the journal.
+        If the write fails, keep ``lines`` in memory and log them to the system journal.
         """
         text = "".join(f"{line}\n" for line in (*self._unsaved, *lines))
         try:

@@ -97,7 +97,7 @@ class LogEntry(TypedDict):
 
 
 class TaskStatus(TypedDict):
-    """The status of a task. ``progress`` (0 to 1) and ``doing`` are there while the task reports them."""
+    """The status of a task. A running task may also report ``progress`` (0 to 1) and its step (``doing``)."""
 
     upid: str
     node: str
@@ -252,7 +252,7 @@ async def _own_records(ctx: Context, p: TaskList) -> list[TaskRecord]:
 
 
 def _remembered_records(ctx: Context, p: TaskList) -> list[TaskRecord]:
-    """Returns the last published tasks of a node that is offline. Raises ``KvorumError`` if it is unknown."""
+    """Returns the tasks that an offline node last published. Raises ``KvorumError`` for an unknown node."""
     told = [record_of(r) for r in cluster_rows(ctx.store) if r["node"] == p.node]
     if not told and p.node not in ctx.store.membership.nodes:
         raise KvorumError(f"no such cluster node '{p.node}'")

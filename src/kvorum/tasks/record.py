@@ -10,7 +10,7 @@ from kvorum.core.ids import Upid
 
 OK = "OK"
 UNKNOWN = "unknown: "
-"""The start of the status of a task whose result is unknown. The reason follows."""
+"""The prefix of a task's status if its result is unknown. The rest of the status gives the reason."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,7 +21,7 @@ class TaskRecord:
     endtime: int | None = None
     status: str = ""
     progress: float | None = None
-    """From 0 to 1, while the task is running and reports it."""
+    """The progress from 0 to 1, or ``None`` if the task has ended or reports no progress."""
     doing: str = ""
 
     @property
@@ -102,14 +102,14 @@ class Filter:
     """The tasks that a caller wants to see."""
 
     user: str = ""
-    """A part of the user's name."""
+    """Only tasks whose user name contains this text match."""
     type: str = ""
     vmid: str = ""
     since: int | None = None
     until: int | None = None
     errors: bool = False
     statuses: Sequence[str] = ()
-    """Any of ``ok``, ``error``, ``warning``, ``unknown``."""
+    """The results to match: ``ok``, ``error``, ``warning`` or ``unknown``. If empty, all tasks match."""
 
     def fits(self, record: TaskRecord) -> bool:
         """Returns whether a task matches."""
@@ -138,9 +138,9 @@ def kind(record: TaskRecord) -> str:
 
 
 def newest_first(records: Iterable[TaskRecord]) -> list[TaskRecord]:
-    """Sort by start, newest first.
+    """Sort the records by start time, newest first.
 
-    Each task appears once; the record of its end replaces that of its start.
+    If a task occurs both as running and as ended, only the ended record is kept.
     """
     found: dict[Upid, TaskRecord] = {}
     for record in records:

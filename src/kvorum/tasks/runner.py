@@ -37,7 +37,7 @@ class _Running:
     asked: Callable[[Identity], None] | None = None
     done: asyncio.Event = field(default_factory=asyncio.Event)
     grown: asyncio.Event = field(default_factory=asyncio.Event)
-    """Set at the next line, progress or end, and then replaced."""
+    """Wakes the readers of the log at the next line, progress report or end. Each event is used only once."""
     stopped_by: str = ""
 
     def stop(self, by: str) -> None:
@@ -48,11 +48,11 @@ class _Running:
 
 
 class TaskRunner:
-    """The tasks of this daemon.
+    """Starts, stops and records the tasks of this daemon.
 
     ``node`` returns the node's current name, which can change. ``changed`` is called whenever a task starts
-    or ends. ``note`` gets the entry for the cluster log: the user, the sentence, and whether the task was
-    successful.
+    or ends. ``note`` writes an entry to the cluster log. Its arguments are the user, the message, and a flag
+    that is false for a failure.
     """
 
     def __init__(
@@ -72,7 +72,7 @@ class TaskRunner:
         self._running: dict[Upid, _Running] = {}
         self._recent: list[TaskRecord] = []
         self._unsaved: dict[Upid, tuple[str, ...]] = {}
-        """The lines that are missing in the log files of recent tasks."""
+        """The log lines of recently ended tasks that could not be written to their files, by UPID."""
         self._refused = ""
         """The last reported reason why logs can't be written."""
 
@@ -176,7 +176,7 @@ class TaskRunner:
     async def lines(self, upid: str) -> list[str]:
         """Return all lines of a task's log, including those that are missing in its file.
 
-        Raises like ``find``.
+        Raises ``KvorumError`` if the task does not exist.
         """
         name = _parse(upid)
         self.find(upid)
@@ -274,7 +274,10 @@ class TaskRunner:
         self._note(record.upid.user, f"end task {record.upid} {record.status}", well)
 
     def _note_interrupted(self, record: TaskRecord) -> None:
-        """Record the end of a task that an earlier daemon started. Its log may already contain the end."""
+        """Record the end of a task that an earlier daemon left running.
+
+        The status comes from the last line of the task's log, or is ``INTERRUPTED`` if the log has no status.
+        """
         told = self._archive.told_end(record.upid)
         ended = record.ended(int(time.time()), told or INTERRUPTED)
         if told is None:
@@ -302,7 +305,7 @@ class TaskRunner:
 
     @contextmanager
     def _disk_may_refuse(self) -> Iterator[None]:
-        """Continue if the lists of tasks can't be written, and report the error."""
+        """Catch and report an ``OSError`` from writing the task lists, so that tasks continue."""
         try:
             yield
         except OSError as error:

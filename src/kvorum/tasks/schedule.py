@@ -1,8 +1,8 @@
 """Decides which jobs in jobs.cfg are due. Pure.
 
-Each job's state records when the job was last due. This reveals a run that no node could start in time. A
-missed run is started late if the job has ``repeat-missed``, or if the scheduler for its type repeats missed
-runs.
+Each job's state records when the job was last due, so a run that no node could start in time is noticed
+later. A missed run is started late if the job has ``repeat-missed``, or if the scheduler for its type repeats
+missed runs.
 """
 
 from __future__ import annotations
@@ -18,7 +18,10 @@ from kvorum.core.sections import Section
 MISSED_S = 600.0
 """Seconds after which a due run counts as missed."""
 CLOCK_SET_BACK_S = 300.0
-"""Seconds by which nodes' clocks may differ. A larger step back means that the clock was set."""
+"""Seconds by which the nodes' clocks may differ.
+
+If a job's recorded time is further in the future than this, the clock is assumed to have been set back.
+"""
 OFF = frozenset({"0", "no", "off", "false"})
 
 
@@ -26,12 +29,12 @@ class JobState(msgspec.Struct, frozen=True):
     """The recorded state of a job."""
 
     until: float
-    """The time up to which all due runs were started or skipped. In Unix seconds, like ``ran``."""
+    """The time up to which all due runs were started or skipped, in Unix seconds."""
     schedule: str
     """The job's schedule when this state was recorded. If the schedule changes, earlier due times are
     ignored."""
     ran: float = 0.0
-    """The time of the last start, or 0."""
+    """When the job was last started, in Unix seconds, or 0 if it has never run."""
 
 
 def due(
@@ -73,12 +76,15 @@ def due(
 
 
 def enabled(job: Section) -> bool:
-    """Returns whether a job runs at all."""
+    """Returns whether a job is enabled."""
     return job.options.get("enabled", "1") not in OFF
 
 
 def next_run(event: CalendarEvent, moment: float) -> float | None:
-    """Returns the first time of a schedule after ``moment``, by the node's time zone. In Unix seconds."""
+    """Returns the schedule's next due time after ``moment``, or ``None`` if there is none.
+
+    Both times are in Unix seconds. The schedule is interpreted in the node's time zone.
+    """
     found = event.next_after(datetime.datetime.fromtimestamp(moment))
     if found is None:
         return None

@@ -44,7 +44,8 @@ async def change_jobs(
 ) -> None:
     """Change jobs.cfg.
 
-    Raises ``Conflict`` if somebody else has changed it in the meantime, or if it has another ``digest``.
+    Raises ``Conflict`` if somebody else changes the file at the same time, or if ``digest`` is given and does
+    not match the file.
     """
     file = store.read(FILE)
     text = edit(SectionFile.parse(file.text if file else "")).render()
@@ -57,7 +58,7 @@ class Memory(ABC):
 
     @abstractmethod
     async def read(self) -> dict[str, JobState]:
-        """Returns the stored state."""
+        """Returns the stored state of each job, by job id."""
 
     @abstractmethod
     async def write(self, looked: Mapping[str, JobState]) -> bool:
@@ -68,7 +69,7 @@ class Memory(ABC):
 
 
 class LocalMemory(Memory):
-    """The state for one node, in a file of its own. It stays in memory while the file can't be written."""
+    """Keeps one node's job states in a local file, or in memory while that file can't be written."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -99,7 +100,7 @@ class LocalMemory(Memory):
 
 
 class SharedMemory(Memory):
-    """The state for the whole cluster, in /etc/pve. The node that records a run also starts it."""
+    """Keeps the job states of the whole cluster in /etc/pve. Only the node that records a run starts it."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -120,7 +121,7 @@ class SharedMemory(Memory):
 
 
 def shared_runs(store: Store) -> dict[str, JobState]:
-    """Returns the recorded state of the cluster's jobs. Empty if the file is invalid."""
+    """Returns the state of each cluster-wide job by its id. An invalid state file counts as empty."""
     file = store.read(SHARED_FILE)
     try:
         return _decoded(file.data) if file is not None else {}
@@ -165,7 +166,7 @@ class Scheduler:
                 jobs, looked, self._store.node, now, repeat_missed=self._repeat_missed
             )
             try:
-                # Written first, so that a daemon that dies now, or another node, does not run them twice.
+                # Record the runs first, so that neither a restarted daemon nor another node repeats them.
                 if remembered != looked and not await self._memory.write(remembered):
                     continue
             except KvorumError as error:  # without quorum, the jobs wait

@@ -18,7 +18,7 @@ from kvorum.tasks.runner import TaskRunner
 
 @asynccontextmanager
 async def running(services: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
-    """Register the ``TaskRunner`` and ``Consoles``. At the end, running tasks are cancelled and clean up."""
+    """Register the task services. On exit, cancel all running tasks and wait for their clean-up."""
     changed = asyncio.Event()
     archive = Archive(paths.log / "tasks")
     told = ClusterLog(store, "pvedaemon", kept=paths.state / "clusterlog.json")
