@@ -1,4 +1,4 @@
-"""Removes destroyed guests from backup jobs. ``kvorum.backup`` registers the service."""
+"""Defines the service that removes destroyed guests from backup jobs. ``kvorum.backup`` registers it."""
 
 from __future__ import annotations
 
@@ -13,5 +13,5 @@ class GuestBackupJobs:
 
 
 def guest_backup_jobs(ctx: Context) -> GuestBackupJobs:
-    """Return the registered service, or the default."""
+    """Return the registered ``GuestBackupJobs`` service, or a default that does nothing."""
     return ctx.services.find(GuestBackupJobs) or GuestBackupJobs()

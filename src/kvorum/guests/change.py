@@ -1,8 +1,9 @@
 """Changes a guest's settings: at once, in its running QEMU, or at its next start.
 
-Settings that QEMU does not use change at once. All others are first recorded as pending. Then the running
-QEMU's devices are changed as far as possible, and these settings are no longer pending. So if the daemon
-dies, or if the guest does not release a device, the change waits for the next start and is not lost.
+If the guest is running, only the settings that QEMU does not use change at once. All others are first
+recorded as pending. Then each pending change that can be hotplugged is applied to QEMU, and is no longer
+pending. So if the daemon dies, or if the guest does not release a device, the change waits for the next start
+and is not lost.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ class ConfigChange:
     destroy: bool = False
     """Whether to destroy the volumes of deleted drives."""
     rates_kib_s: Mapping[str, int] = field(default_factory=dict)
-    """The rate limit for importing each drive's image, by key. A missing key or 0 means no limit."""
+    """The rate limit for each drive that imports an image, by drive key. No entry or 0 means no limit."""
 
     def check(self) -> None:
         """Raise ``ParameterError`` if the changes contradict each other."""
@@ -82,10 +83,10 @@ class Changes:
         self, vmid: int, options: ConfigChange, *, who: str, digest: str = "", skiplock: bool = False,
         say: Say = lambda text: None,
     ) -> None:  # fmt: skip
-        """Change settings. Returns when they are written and the running QEMU has been changed.
+        """Change a guest's settings in the store and, if the guest is running, in its QEMU.
 
-        Raises ``ParameterError`` in two cases. If the running guest could not apply some settings, the error
-        names them, and they stay pending. In the other case the request is invalid, and nothing has changed.
+        Raises ``ParameterError`` if the request is invalid; then nothing has changed. Also raises it if some
+        settings could not be hotplugged; then the error names those settings, and they stay pending.
         """
         async with self._manager.exclusive(vmid, "config"):
             self._manager.check_quorum()
@@ -152,7 +153,7 @@ class Changes:
     ) -> None:  # fmt: skip
         """Grow a disk, even while its guest runs. ``size`` is the new size, or an increase (``+4G``).
 
-        Raises ``KvorumError`` like ``check_growth``.
+        Raises ``KvorumError`` in the same cases as ``check_growth``.
         """
         async with self._manager.exclusive(vmid, "resize"):
             config, growth = await self.check_growth(vmid, key, size, digest=digest, skiplock=skiplock)
@@ -208,8 +209,8 @@ class Changes:
     async def catch_up(self, guest: RunningGuest) -> None:
         """Apply pending changes that were waiting until the guest released a device.
 
-        If the configuration still has the released device, the device is plugged again. Raises
-        ``KvorumError``.
+        If the guest has released a device that is still in its configuration, the device is plugged in again.
+        Raises ``KvorumError``.
         """
         if not _awaited(self._registry.config(guest.vmid), guest):
             return
@@ -257,7 +258,7 @@ class Changes:
     ) -> GuestConfig:
         """Apply one setting to the running QEMU. Returns the configuration that QEMU has afterwards.
 
-        ``late`` means that the guest has already released the former device. Raises ``KvorumError``.
+        Set ``late`` if the guest has already released the setting's old device. Raises ``KvorumError``.
         """
         then = promoted(config, key) if _waits(config, key) else config
         if key in then.disks and is_cloudinit(then.disks[key]):
@@ -270,7 +271,7 @@ class Changes:
     async def _write_down(
         self, guest: RunningGuest, config: GuestConfig, then: GuestConfig, key: str, who: str
     ) -> GuestConfig:
-        """Record that QEMU has applied a setting, so that it is no longer pending."""
+        """Save ``then``, the configuration in which the hotplugged setting ``key`` is no longer pending."""
         if then is not config:
             doomed = _volumes(config, (config.to_destroy & {key}) | _cloudinit_drives(config, {key}))
             async with self._unfinished.operation(config.vmid, "removal of a drive", volumes=doomed):
@@ -284,7 +285,7 @@ def _waits(config: GuestConfig, key: str) -> bool:
 
 
 def _awaited(config: GuestConfig, guest: RunningGuest) -> set[str]:
-    """Returns the settings whose devices the guest may have been asked to release."""
+    """Returns the keys of all pending settings, and of the devices that the guest was asked to release."""
     return {*config.pending.changes, *config.pending.delete, *guest.record.leaving}
 
 
@@ -302,7 +303,11 @@ def _check_protection(config: GuestConfig, options: ConfigChange) -> None:
 
 
 def _check_revert(config: GuestConfig, leaving: Set[str]) -> None:
-    """Raise ``ParameterError`` if a change can't be reverted: the guest may still release the device."""
+    """Raise ``ParameterError`` if one of the settings in ``leaving`` has a pending change.
+
+    ``leaving`` contains the settings to revert whose devices the guest was already asked to release. That
+    request can't be withdrawn.
+    """
     errors = {
         key: "can't revert: the guest was asked to release the device, and may still do so until it reboots; "
         f"set '{key}' again afterwards"
@@ -314,19 +319,19 @@ def _check_revert(config: GuestConfig, leaving: Set[str]) -> None:
 
 
 def _volumes(config: GuestConfig, keys: Set[str]) -> list[VolumeId]:
-    """Returns the guest's own volumes in these settings, including unused ones."""
+    """Returns the volumes that the guest owns among the drives and ``unused`` entries named by ``keys``."""
     drives = {**config.disks, **config.unused}
     found = (owned(config.vmid, drives[key]) for key in sorted(drives.keys() & keys))
     return [volume for volume in found if volume is not None]
 
 
 def _cloudinit_drives(config: GuestConfig, keys: Set[str]) -> set[str]:
-    """Returns the cloud-init drives among these settings. Their content can be generated again."""
+    """Returns those of ``keys`` that are cloud-init drives, whose content can be generated again."""
     return {key for key, disk in config.disks.items() if key in keys and is_cloudinit(disk)}
 
 
 def settled(config: GuestConfig, options: ConfigChange) -> GuestConfig:
-    """Change a stopped guest's configuration. All readable pending changes take effect too."""
+    """Returns a stopped guest's configuration with the request and all valid pending changes applied."""
     now = reverted(config, options.revert)
     pending = now.pending.stage(options.changes, options.delete)
     bare = now.with_pending(pending.left())
@@ -338,7 +343,7 @@ def settled(config: GuestConfig, options: ConfigChange) -> GuestConfig:
 
 
 def staged(config: GuestConfig, options: ConfigChange) -> GuestConfig:
-    """Change a running guest's configuration. Settings that QEMU uses become pending."""
+    """Returns a running guest's configuration after the request. Settings that QEMU uses become pending."""
     now = reverted(config, options.revert)
     pending = now.pending
     free: dict[str, str] = {}
@@ -364,7 +369,11 @@ def reverted(config: GuestConfig, keys: Set[str]) -> GuestConfig:
 
 
 def keeping_what_waited(before: GuestConfig, after: GuestConfig) -> GuestConfig:
-    """Add an ``unused`` entry for each volume that only a dropped pending change referred to."""
+    """Returns ``after`` with ``unused`` entries for the volumes of dropped pending changes.
+
+    A volume gets an entry if the guest owns it, a pending change in ``before`` refers to it, and ``after`` no
+    longer does.
+    """
     waiting = before.pending.changes
     named = {disk.file for disk in (*after.disks.values(), *after.unused.values())}
     named |= {Disk.parse(value).file for key, value in after.pending.changes.items() if is_disk_key(key)}
@@ -375,7 +384,7 @@ def keeping_what_waited(before: GuestConfig, after: GuestConfig) -> GuestConfig:
 
 
 def promoted(config: GuestConfig, key: str) -> GuestConfig:
-    """Put one pending setting into effect."""
+    """Returns the configuration with the pending change of ``key`` applied."""
     pending = config.pending
     rest = config.with_pending(pending.revert({key}))
     if key in pending.delete:

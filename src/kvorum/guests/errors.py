@@ -30,7 +30,7 @@ class GuestConfigError(GuestError):
 
 
 class GuestLocked(GuestError):
-    """Another operation holds the guest."""
+    """Another operation is working on the guest, or the guest's configuration has a lock."""
 
 
 class AgentAbsent(GuestError):
@@ -58,12 +58,12 @@ class QmpLate(QmpError, DeadlineExceeded):
 
 
 class RemovalRequested(GuestError):
-    """The guest has not released a device yet. The request can't be withdrawn."""
+    """The guest was asked to release a device, but has not done so yet. The request can't be withdrawn."""
 
 
 class StartFailed(GuestError):
-    """QEMU did not start. The message contains its last output."""
+    """QEMU did not start. The message contains QEMU's last output."""
 
 
 class MigrationFailed(GuestError):
-    """A migration was given up. The message tells why, and where the guest is now."""
+    """A migration was aborted. The message tells why, and on which node the guest is now."""

@@ -36,23 +36,23 @@ class HighAvailability:
     def work(self, wanted: Wanted) -> Work | None:
         """Return the task that passes the request to HA, or ``None`` if HA does not manage the guest.
 
-        Raises ``KvorumError`` if HA can't do it.
+        Raises ``KvorumError`` if HA can't carry out the request.
         """
         return None
 
     def status(self, vmid: int) -> dict[str, object]:
-        """Return the value of ``ha`` in a guest's status."""
+        """Return the ``ha`` field of a guest's status in the API, such as ``{"managed": 0}``."""
         return {"managed": 0}
 
     async def starting_at_boot(self, vmids: Collection[int]) -> frozenset[int]:
-        """Return which of these guests HA starts when the host boots."""
+        """Return the ids among ``vmids`` of the guests that HA starts itself when the host boots."""
         return frozenset()
 
     def check_destroy(self, vmid: int, *, purge: bool) -> None:
-        """Raise ``KvorumError`` if HA manages the guest, unless ``purge`` removes it from HA."""
+        """Raise ``KvorumError`` if HA manages the guest that is to be destroyed, unless ``purge`` is set."""
 
     def check_template(self, vmid: int) -> None:
-        """Raise ``Conflict`` if HA manages the guest, because HA could not start it as a template."""
+        """Raise ``Conflict`` if HA manages the guest that is to become a template. Templates can't start."""
         if self.status(vmid)["managed"]:
             raise Conflict(
                 f"VM {vmid} is managed by HA, so it can't become a template; remove it from HA first "
@@ -64,5 +64,5 @@ class HighAvailability:
 
 
 def high_availability(ctx: Context) -> HighAvailability:
-    """Return the registered service, or the default."""
+    """Return the registered ``HighAvailability`` service, or a default that manages no guest."""
     return ctx.services.find(HighAvailability) or HighAvailability()

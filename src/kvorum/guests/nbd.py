@@ -26,18 +26,18 @@ LANES = 8
 WRITES_BEHIND = 2
 """The default for how many writes may be in flight, that is, sent but not yet answered."""
 _CHUNKS_PER_LANE = 4
-"""The minimum number of chunks that justifies another connection. Connecting takes several round trips."""
+"""``read_ahead`` uses one connection per this many chunks, since connecting takes several round trips."""
 DEADLINE_S = 60.0
 GRANULARITY = 64 << 10
 _MOST_TRIM_BYTES = 1 << 30
 _SEND_BYTES = 2 << 20
-"""The size of the buffer for sent data. It has room for a whole write, so the client need not wait."""
+"""The size of the socket's send buffer. A whole write fits into it, so sending does not block."""
 _SNDBUFFORCE = 32
 """``SO_SNDBUFFORCE``, which Python lacks. It lets root exceed the system's limit for send buffers."""
 _STATUS_BYTES = 32 << 20
 """The largest range of one block status request.
 
-The answer takes 8 bytes per extent, so it has 64 KiB if every extent covers 4 KiB.
+The answer takes 8 bytes per extent. If every extent covers 4 KiB, the answer is 64 KiB long.
 """
 
 _OPTION_MAGIC, _OPTION_REPLY_MAGIC = 0x49484156454F5054, 0x3E889045565A9
@@ -52,7 +52,10 @@ ALLOCATION = "base:allocation"
 
 
 class NbdError(GuestError):
-    """The server refused a request or is gone. The message names the export, and ``path`` is its socket."""
+    """The NBD server refused a request or is gone.
+
+    The message names the export. ``path`` is the server's socket, or empty.
+    """
 
     def __init__(self, message: str, path: Path | str = "") -> None:
         super().__init__(message)
@@ -60,7 +63,7 @@ class NbdError(GuestError):
 
 
 class Extent(NamedTuple):
-    """A range of a disk. ``data`` is false if the range contains only zeroes, or has not changed."""
+    """A range of a disk. ``data`` is false if it has only zeroes or, with a dirty bitmap, is unchanged."""
 
     offset: int
     length: int
@@ -68,10 +71,11 @@ class Extent(NamedTuple):
 
 
 class NbdClient:
-    """A client of one export. ``context`` selects what ``extents`` returns: allocation or a dirty bitmap.
+    """An NBD client for one export.
 
-    With ``by_blocks``, the client reads data and verifies holes one block of ``GRANULARITY`` at a time. This
-    is for servers whose answers can be wrong if they span several blocks.
+    ``context`` is the NBD metadata context that ``extents`` queries: the allocation status or a dirty bitmap.
+    With ``by_blocks``, each request that reads data or verifies a hole covers only one block of
+    ``GRANULARITY`` bytes. Use it for servers whose answers can be wrong if they span several blocks.
     """
 
     def __init__(
@@ -104,7 +108,7 @@ class NbdClient:
             lane.close()
 
     def extents(self, start: int = 0, end: int | None = None) -> Iterator[Extent]:
-        """Returns the ranges of the disk or of a part, in order. Merges adjacent ranges of the same kind."""
+        """Yields the extents from ``start`` to ``end`` in order, merging adjacent ones of the same kind."""
         found = self._status(start, self.size if end is None else end)
         if self._by_blocks and self._context == ALLOCATION:
             found = self._with_checked_holes(found)
@@ -114,7 +118,7 @@ class NbdClient:
             start += length
 
     def read(self, offset: int, length: int) -> bytes:
-        """Returns the bytes of a range. They are held in memory, so read only some MiB at a time."""
+        """Returns the bytes of a range. The result is held in memory, so read only a few MiB at a time."""
         places = list(self._chunks(offset, length))
         while len(self._lanes) < min(LANES, len(places)):
             self._lanes.append(_Connection(self._path, self.export, self._context))
@@ -127,10 +131,10 @@ class NbdClient:
         return b"".join(parts)
 
     def read_ahead(self, pieces: Sequence[Extent]) -> Iterator[tuple[int, bytes]]:
-        """Returns the offset and bytes of each piece, while the server already reads the next ones.
+        """Yields the offset and the data of each piece, while the server already reads the next pieces.
 
-        Pieces are held in memory, so they should have at most some MiB. Use the client for nothing else until
-        the last piece has been returned.
+        Each piece is held in memory, so it should be a few MiB at most. Do not use the client for anything
+        else until the last piece has been yielded.
         """
         chunks = (chunk for piece in pieces for chunk in self._chunks(piece.offset, piece.length))
         count = sum(-(-piece.length // CHUNK_BYTES) for piece in pieces)
@@ -154,7 +158,7 @@ class NbdClient:
             yield piece.offset, b"".join(parts)
 
     def write(self, offset: int, data: bytes | memoryview) -> None:
-        """Write a range. ``flush`` makes it durable."""
+        """Write ``data`` at ``offset`` and wait for the answer. The data is durable only after ``flush``."""
         self._lanes[0].ask(_WRITE, offset, len(data), data)
 
     def write_behind(self, offset: int, data: bytes | memoryview) -> None:
@@ -165,20 +169,20 @@ class NbdClient:
         self._send_behind(_WRITE, offset, len(data), data)
 
     def zero_behind(self, offset: int, length: int) -> None:
-        """Fill a range with zeroes like ``write_behind``. It uses no space if the image supports this."""
+        """Like ``write_zeroes``, but do not wait for the answer. The rules of ``write_behind`` apply."""
         self._send_behind(_WRITE_ZEROES, offset, length)
 
     def write_zeroes(self, offset: int, length: int) -> None:
-        """Fill a range with zeroes. It uses no space if the image supports this."""
+        """Fill a range with zeroes. The range takes up no space if the image supports holes."""
         most = 1 << 30
         for at in range(offset, offset + length, most):
             self._lanes[0].ask(_WRITE_ZEROES, at, min(most, offset + length - at))
 
     def forget(self, offset: int, length: int) -> None:
-        """Tell the server of a point in time that a range will not be read again.
+        """Trim a range of a point-in-time export, to tell the server that it will not be read again.
 
-        From then on, the guest can overwrite this range without a copy of its old content. Does nothing if
-        the server does not support trim. QEMU 7.2 aborts if a range is not aligned to the blocks of its
+        From then on, QEMU no longer copies the old content when the guest overwrites this range. Does nothing
+        if the server does not support trim. QEMU 7.2 aborts if a range is not aligned to the blocks of its
         copy-before-write filter, so partial blocks are left out.
         """
         if not self._lanes[0].can_trim:
@@ -198,7 +202,7 @@ class NbdClient:
         self._lanes[0].ask(_FLUSH, 0, 0)
 
     def _chunks(self, offset: int, length: int) -> Iterator[tuple[int, int]]:
-        """Returns the offset and the length of each request for a range."""
+        """Splits a range into chunks that each fit one request, and yields their offsets and lengths."""
         end = offset + length
         while offset < end:
             size = min(GRANULARITY - offset % GRANULARITY if self._by_blocks else CHUNK_BYTES, end - offset)
@@ -236,7 +240,7 @@ class NbdClient:
 
 
 class _Connection:
-    """One connection, with one request at a time."""
+    """One connection to an NBD server. At most one request is in flight on it."""
 
     def __init__(self, path: Path | str, export: str, context: str) -> None:
         self.export = export
@@ -246,11 +250,11 @@ class _Connection:
         self._asked = (0, 0, 0)
         self.can_trim = False
         self.is_behind = False
-        """Whether the answer to the last request is still unread."""
+        """Whether a write was sent without waiting, and its answer has not been read yet."""
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
-            # A blocking socket waits while the server's queue is full. With a timeout, connecting would fail
-            # at once.
+            # Connect in blocking mode, which waits while the server's listen queue is full. After
+            # ``settimeout``, connecting to a full queue would fail at once.
             self._socket.setsockopt(
                 socket.SOL_SOCKET, socket.SO_SNDTIMEO, struct.pack("@ll", int(DEADLINE_S), 0)
             )
@@ -295,13 +299,13 @@ class _Connection:
             raise self._failed(error) from error
 
     def settle(self) -> None:
-        """Read the answer that is still unread, if there is one. Raises ``NbdError``."""
+        """Wait for the answer to a write that is still in flight, if there is one. Raises ``NbdError``."""
         if self.is_behind:
             self.is_behind = False
             self.receive()
 
     def receive(self) -> bytes | bytearray:
-        """Read the answer to the request. Raises ``NbdError``."""
+        """Read the answer to the last request that was sent. Raises ``NbdError``."""
         try:
             return self._answer(*self._asked)
         except OSError as error:

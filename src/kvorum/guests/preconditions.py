@@ -1,7 +1,8 @@
 """Checks whether an operation on a guest is possible, before its task begins.
 
-Each function raises ``KvorumError`` and changes nothing. While another operation holds the guest, the guest's
-state may still change. In that case, the checks that depend on this state are left to the task.
+Each function raises ``KvorumError`` if its check fails, and changes nothing. While another operation is
+working on the guest, the guest's state may still change. Checks that depend on that state are then skipped
+here, and the task makes them later.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from kvorum.guests.volumes.creation import source_of
 from kvorum.storage import Storages, check_importable
 
 LOOK_DEADLINE_S = 10.0
-"""If a storage takes longer than this, the check is left to the task."""
+"""How long a check waits for a storage. After that, the check is skipped and left to the task."""
 
 
 def check_start(manager: GuestManager, vmid: int, *, skiplock: bool = False) -> None:
@@ -40,7 +41,7 @@ def check_start(manager: GuestManager, vmid: int, *, skiplock: bool = False) -> 
 
 
 def check_running(manager: GuestManager, vmid: int, *, skiplock: bool = False) -> None:
-    """Check whether an operation that needs a running guest is possible."""
+    """Check that a guest is running and not locked. Checks nothing while an operation is working on it."""
     if not manager.held(vmid):
         manager.need_running(vmid)
         manager.check_lock(vmid, skiplock)
@@ -55,9 +56,9 @@ async def check_volumes(storages: Storages, volumes: Iterable[VolumeId]) -> None
 
 
 async def check_drives(storages: Storages, settings: Mapping[str, str]) -> None:
-    """Check new values of drives: their storages, formats and volumes.
+    """Check the storage, format and volume of each drive in ``settings``.
 
-    Raises ``ParameterError`` with a sentence for each faulty drive.
+    Raises ``ParameterError`` with a message for each invalid drive.
     """
     errors = {}
     for key, value in settings.items():

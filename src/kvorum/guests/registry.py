@@ -1,4 +1,4 @@
-"""Reads and writes guests' configurations in the store. Each write checks the version of the file."""
+"""Reads and writes guests' configurations in the store. A write fails if the file has changed meanwhile."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ def config_path(node: str, vmid: int) -> str:
 
 
 def lock_of(text: str) -> str:
-    """Returns the lock in a configuration's text, even if other lines have errors; empty if there is none."""
+    """Returns the value of ``lock`` in a configuration's text, or an empty string. Ignores invalid lines."""
     match = _LOCK.search(text.partition("\n[")[0])
     return match[1] if match else ""
 
 
 def owners(guests: Mapping[str, str]) -> dict[int, str]:
-    """Returns the node of each guest, sorted by id. ``guests`` comes from ``Store.guests``."""
+    """Maps each guest's id to its node, sorted by id. ``guests`` is the result of ``Store.guests``."""
     found = {int(match[2]): match[1] for path in guests.values() if (match := _PATH.fullmatch(path))}
     return dict(sorted(found.items()))
 
@@ -52,7 +52,7 @@ class Registry:
         return config_path(self.store.node, vmid)
 
     def owner(self, vmid: int) -> str | None:
-        """Returns the node that has a guest. ``None`` if the id is free."""
+        """Returns the node that has a guest's configuration, or ``None`` if no guest has this id."""
         for node in self.store.names("nodes"):
             if self.store.read(config_path(node, vmid)) is not None:
                 return node
@@ -66,7 +66,7 @@ class Registry:
         return vmids
 
     def file(self, vmid: int) -> File:
-        """Returns a guest's file. Raises ``GuestError`` if this node has no such guest."""
+        """Returns a guest's configuration file. Raises ``GuestError`` if this node has no such guest."""
         path = self.path(vmid)
         file = self.store.read(path)
         if file is None:
@@ -80,17 +80,17 @@ class Registry:
         return self.store.read(self.path(vmid)) is not None
 
     def found(self, vmid: int) -> File | None:
-        """Returns a guest's file from any node. ``None`` if there is none."""
+        """Returns a guest's configuration file, whichever node has it. Returns ``None`` if no node does."""
         node = self.owner(vmid)
         return None if node is None else self.store.read(config_path(node, vmid))
 
     def lock(self, vmid: int) -> str:
-        """Returns the lock of a guest on this node, even if the configuration has errors; can be empty."""
+        """Returns the ``lock`` of a guest on this node, or an empty string. Works on a broken file too."""
         file = self.store.read(self.path(vmid))
         return "" if file is None else lock_of(file.text)
 
     def check_digest(self, vmid: int, digest: str | None) -> None:
-        """Raise ``Conflict`` if the configuration has changed since the caller read it."""
+        """Raise ``Conflict`` if ``digest`` is given and no longer matches the guest's configuration file."""
         if digest:
             file = self.file(vmid)
             expect_digest(file, file.path, digest)
@@ -98,15 +98,16 @@ class Registry:
     def config(self, vmid: int) -> GuestConfig:
         """Returns a guest's configuration. Raises ``GuestError`` if this node has no such guest.
 
-        It is parsed again only if its file has changed, because all guests are read very often.
+        The result is cached until the file changes, because the configurations of all guests are read very
+        often.
         """
         return self._parsed.of(vmid, self.file(vmid))
 
     async def read_all(self) -> None:
-        """Parse every configuration on this node once.
+        """Parse every configuration on this node, to fill the cache.
 
-        There may be thousands, so other tasks run between them. Errors are ignored here: later readers get
-        them.
+        There may be thousands, so this yields to the event loop before each one. Errors are ignored here, and
+        are raised again when that configuration is read later.
         """
         for vmid in self.vmids():
             await asyncio.sleep(0)
@@ -136,9 +137,10 @@ class Registry:
         return config
 
     async def replace(self, before: GuestConfig, after: GuestConfig, *, who: str, digest: str = "") -> None:
-        """Write a changed configuration. Raises ``Conflict`` if its file has changed since ``before``.
+        """Replace the configuration ``before`` with ``after``.
 
-        ``before`` must have been read from this registry, or be the last configuration that it wrote.
+        ``before`` must have been read from this registry, or be the last configuration that the registry
+        wrote for the guest. Raises ``Conflict`` if the file has changed since then.
         """
         file = self.file(before.vmid)
         written, version = self._written.get(before.vmid, (None, None))
@@ -154,7 +156,7 @@ class Registry:
         self._written.pop(vmid, None)
 
     async def destroy(self, vmid: int, who: str) -> None:
-        """Remove a destroyed guest's configuration and all permissions on it: its id may be reused."""
+        """Remove a guest's configuration and all permissions on the guest, because its id may be reused."""
         file = self.file(vmid)
         expected = Expect(file.path, file.version)
         from kvorum.access import remove_with_rights  # only pvedaemon removes guests

@@ -13,16 +13,16 @@ class GuestReplication:
     def check_drives(self, vmid: int, drives: Mapping[str, str]) -> None:
         """Raise ``ParameterError`` for drives that the guest's replication jobs can't replicate.
 
-        ``drives`` are settings such as ``local:32,ssd=1`` by their keys.
+        ``drives`` maps keys such as ``scsi0`` to values such as ``local:32,ssd=1``.
         """
 
     def check_destroy(self, vmid: int, *, purge: bool) -> None:
-        """Raise ``KvorumError`` if the guest is replicated, unless ``purge`` removes its jobs too."""
+        """Raise ``KvorumError`` if the guest to destroy has replication jobs, unless ``purge`` is set."""
 
     async def forget(self, vmid: int, who: str) -> None:
         """Remove the replication jobs of a destroyed guest, and the copies on their targets."""
 
 
 def guest_replication(ctx: Context) -> GuestReplication:
-    """Return the registered service, or the default."""
+    """Return the registered ``GuestReplication`` service, or a default that replicates no guest."""
     return ctx.services.find(GuestReplication) or GuestReplication()

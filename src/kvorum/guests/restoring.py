@@ -17,7 +17,7 @@ class RestoreOptions:
     archive: str
     """The backup's volume id. Root may also give the path of a file."""
     storage: str = ""
-    """The storage for all disks; empty for their former storages."""
+    """The storage for all restored disks. If empty, each disk is restored to its original storage."""
     unique: bool = False
     """Whether the network cards get new MAC addresses."""
     force: bool = False
@@ -32,11 +32,11 @@ class RestoreOptions:
 
 
 class Restoring(ABC):
-    """Restores guests."""
+    """The interface of the service that restores guests from backups."""
 
     @abstractmethod
     async def work(self, ctx: Context, options: RestoreOptions) -> Work:
-        """Check the request as far as possible, including permissions, and return the task.
+        """Check a restore request, including the caller's permissions, and return the task that restores.
 
-        Raises ``KvorumError``.
+        Raises ``KvorumError`` for the problems that can be found before the task starts.
         """

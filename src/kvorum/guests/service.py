@@ -1,4 +1,4 @@
-"""Starts and stops the services of ``guests`` in the daemon, and cleans up after an earlier daemon."""
+"""Runs the guest services in the daemon, and cleans up what an earlier daemon left unfinished."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ _STOPPED = "interrupted migrations of stopped guests"
 
 @asynccontextmanager
 async def running(services: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
-    """Run the guests' services while the block runs.
+    """Run the guest services for the duration of the ``async with`` block.
 
     Attaches to running guests, registers ``GuestManager``, ``Incoming`` and the other services, and publishes
     the guests' status. Guests continue to run after the block. As root on an installed node, each guest's
@@ -98,7 +98,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
             await asyncio.to_thread(_end_left_over)
         await _quietly("interrupted volume operations", half_made.settle(), SETTLE_DEADLINE_S)
         if store.membership.quorate:
-            # Before the first request, so that a repeated operation finds no remains of its first attempt.
+            # Clean up before serving requests, so that a retry finds no leftovers of the first attempt.
             await _settle(settlers)
         recovery = Recovery(store.watch_membership)
         recovery.register("interrupted volume operations", half_made.settle, half_made.left)
@@ -137,7 +137,10 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
 async def _end_earlier_operations(
     manager: GuestManager, hibernator: Hibernator, points: PointsInTime
 ) -> None:
-    """Clean up an earlier daemon's points in time, clones and hibernations, for guests whose QEMU answers."""
+    """Clean up the point-in-time exports, clones and hibernations that an earlier daemon left unfinished.
+
+    Skips the guests whose QEMU does not answer. ``_recover`` handles those later.
+    """
     answering = [guest for guest in manager.all_running() if guest.answers.is_set()]
     for guest in answering:
         await _quietly(f"VM {guest.vmid}", points.end_earlier(guest), SETTLE_DEADLINE_S)
@@ -146,13 +149,13 @@ async def _end_earlier_operations(
 
 
 async def _settle(settlers: Iterable[Settler]) -> None:
-    """Finish or undo the recorded operations of an earlier daemon. What fails is tried again later."""
+    """Finish or undo the operations that an earlier daemon recorded. Failed clean-ups are retried later."""
     for settler in settlers:
         await _quietly(settler.settles, settler.settle_earlier(), SETTLE_DEADLINE_S)
 
 
 def _end_left_over() -> None:
-    """End processes that a killed daemon had just started, because they could use disks unnoticed."""
+    """End the processes that a killed daemon left half started, because they could use disks unnoticed."""
     for pid in left_over():
         log.warning("ending pid %d, which an earlier pvedaemon started and did not finish", pid)
         end(pid)
@@ -161,7 +164,7 @@ def _end_left_over() -> None:
 async def _recover(
     manager: GuestManager, hibernator: Hibernator, points: PointsInTime, guest: RunningGuest
 ) -> None:
-    """Clean up after an earlier daemon's operations on one guest. If QEMU does not answer, waits for it."""
+    """Wait until a guest's QEMU answers, then clean up after an earlier daemon's operations on the guest."""
     if not guest.answers.is_set():
         if not await guest.until_it_answers() or await manager.end_unless_begun(guest):
             return
