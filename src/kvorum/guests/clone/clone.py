@@ -1,8 +1,8 @@
 """Clones a guest: copies its settings to a new id, and copies its disks or creates linked ones.
 
-The new guest has the lock ``clone`` from the first write to the store until the last, which commits the
-clone. Until then it is not a valid guest: everything created for it is recorded (``Unfinished``), and is
-removed after an interruption.
+The new guest is created with the lock ``clone``. A final write to the store removes the lock and commits the
+clone. Until then the clone is not a valid guest: ``Unfinished`` records everything that is created for it,
+and removes all of that if the operation is interrupted.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ SIZE_DEADLINE_S = 30.0
 
 @dataclass(frozen=True, slots=True)
 class _Copy:
-    """How one drive is copied."""
+    """The plan for cloning one drive: its source storage, its target storage, and the new volume's format."""
 
     key: str
     disk: Disk
@@ -57,7 +57,10 @@ class Clones:
         self._unfinished = unfinished
 
     def check(self, options: CloneOptions) -> tuple[GuestConfig, list[_Copy]]:
-        """Raise ``KvorumError`` if the guest can't be cloned in this way. Changes nothing."""
+        """Check a clone request, and return the original's configuration and the plan for each drive.
+
+        Raises ``KvorumError`` if the guest can't be cloned with these options. Changes nothing.
+        """
         self._manager.check_quorum()
         config = self._registry.config(options.vmid)
         self._manager.check_unlocked(config)
@@ -87,7 +90,7 @@ class Clones:
         return config, copies
 
     async def make(self, options: CloneOptions, *, who: str, log: TaskLog) -> None:
-        """Clone the guest. Raises ``KvorumError``; then nothing is left behind."""
+        """Clone the guest. If this fails, removes everything created so far and raises ``KvorumError``."""
         async with (
             self._manager.exclusive(options.newid, f"clone of {options.vmid}"),
             self._original(options),
@@ -111,7 +114,10 @@ class Clones:
 
     @contextlib.asynccontextmanager
     async def _original(self, options: CloneOptions) -> AsyncIterator[None]:
-        """Hold the original so that it can't change. A full clone of a template does not need to hold it."""
+        """Keep other operations off the original guest during the block.
+
+        This is skipped for a full clone of a template.
+        """
         config = self._registry.config(options.vmid)
         if config.template and not options.linked(config):
             yield
@@ -183,7 +189,7 @@ class Clones:
     async def _cloudinit(
         self, options: CloneOptions, config: GuestConfig, under_way: VolumeOperation
     ) -> dict[str, Disk]:
-        """Create empty cloud-init drives for the clone. Its first start writes their content."""
+        """Create empty cloud-init drives for the clone. They are filled when the clone first starts."""
         made = {}
         for key, disk in plan.cloudinit_drives(config, options.snapshot).items():
             assert disk.volume is not None
@@ -195,7 +201,11 @@ class Clones:
     async def _allocate(
         self, options: CloneOptions, copy: _Copy, under_way: VolumeOperation, seen: int | None = None
     ) -> tuple[Disk, int]:
-        """Create an empty volume with the present size of the drive, or with its size at the snapshot."""
+        """Create the empty target volume for a drive. Returns the new drive and its size in bytes.
+
+        The volume gets the drive's current size, or the size that the drive had in the snapshot that is
+        cloned.
+        """
         assert copy.disk.volume is not None
         size = copy.disk.size_bytes if options.snapshot else seen
         if size is None:
@@ -208,7 +218,7 @@ class Clones:
     async def _copy_still(
         self, options: CloneOptions, copies: list[_Copy], under_way: VolumeOperation, log: TaskLog
     ) -> dict[str, Disk]:
-        """Copy drives that nobody writes: those of a stopped guest, a template or a snapshot."""
+        """Copy drives that are not being written to: those of a stopped guest, a template or a snapshot."""
         new = {copy.key: await self._allocate(options, copy, under_way) for copy in copies}
         total, done = sum(size for _, size in new.values()) or 1, 0
         for copy in copies:
@@ -238,7 +248,7 @@ class Clones:
     async def _copy_running(
         self, options: CloneOptions, copies: list[_Copy], under_way: VolumeOperation, log: TaskLog
     ) -> dict[str, Disk]:
-        """Copy a running guest's drives at one instant, while the guest continues to run."""
+        """Copy all drives of a running guest as of the same instant, while the guest continues to run."""
         guest, resources = self._manager.need_running(options.vmid), self._manager.starter.resources
         new, targets, paths = {}, {}, []
         for copy in copies:

@@ -31,9 +31,9 @@ class CloneOptions:
     full: bool | None = None
     """Whether to copy all disks. ``None`` copies them unless the guest is a template."""
     snapshot: str = ""
-    """The snapshot to clone; empty for the present state."""
+    """The name of the snapshot to clone; empty to clone the guest's current state."""
     node: str = ""
-    """The node for the clone; empty for this one."""
+    """The node on which the clone is created; empty for the local node."""
     storage: str = ""
     """The storage for the clone's disks; empty to use the same storages as the original."""
     format: str = ""
@@ -67,7 +67,7 @@ class CloneOptions:
 
 
 def original(config: GuestConfig, snapshot: str) -> Mapping[str, str]:
-    """Returns the settings to copy: the present ones or those of a snapshot.
+    """Returns the original's settings: those of ``snapshot``, or the current ones if it is empty.
 
     Leaves out drives that the snapshot does not include.
     """
@@ -78,9 +78,10 @@ def original(config: GuestConfig, snapshot: str) -> Mapping[str, str]:
 
 
 def drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:
-    """Returns the drives that are copied or linked. CDs are shared, and empty drives stay empty.
+    """Returns the drives that a clone must copy or link, by key.
 
-    Raises ``GuestError`` for a drive that is on no storage.
+    Leaves out CD drives, cloud-init drives and empty drives. Raises ``GuestError`` for a drive that is a path
+    instead of a volume on a storage.
     """
     found = {}
     for key, disk in readable(original(config, snapshot)).items():
@@ -96,15 +97,15 @@ def drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:
 
 
 def cloudinit_drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:
-    """Returns the cloud-init drives. The clone gets new ones, which its first start fills."""
+    """Returns the original's cloud-init drives by key. The clone gets new ones, filled at its first start."""
     return {key: disk for key, disk in readable(original(config, snapshot)).items() if is_cloudinit(disk)}
 
 
 def clone_of(config: GuestConfig, options: CloneOptions, file: str) -> GuestConfig:
     """Returns the clone's configuration. It is locked, because it still names the original's drives.
 
-    Network cards get new MAC addresses. The SMBIOS UUID and ``vmgenid`` are regenerated if they are set. All
-    of these must be unique.
+    Identifiers that must be unique are generated anew: the MAC addresses, and the SMBIOS UUID and ``vmgenid``
+    if the original has them.
     """
     settings = {
         key: value

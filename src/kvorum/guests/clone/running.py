@@ -1,6 +1,7 @@
 """Copies a running guest's drives: mirrors them until all are in sync, then pauses the guest briefly.
 
-If a mirror fails, for example without free space, only the copy fails. The guest's own writes continue.
+If a mirror fails, for example because the target storage is full, only the copy fails. The guest's own writes
+continue.
 """
 
 from __future__ import annotations
@@ -24,10 +25,10 @@ async def copy_running(
     rate_kib_s: int,
     log: TaskLog,
 ) -> None:
-    """Copy drives to files. All copies are from the same instant, and the guest continues as before.
+    """Copy a running guest's drives to files, all as of the same instant. The guest keeps running.
 
-    ``targets`` maps each drive's key to the copy's path, its format, and the drive's size in bytes. The agent
-    freezes the guest's file systems for that instant, if it can. Raises ``GuestError``.
+    ``targets`` maps each drive's key to the copy's path, its format, and the drive's size in bytes. If
+    possible, the guest agent freezes the file systems while the copies are completed. Raises ``GuestError``.
     """
     nodes = {key: _node(*target) for key, target in targets.items()}
     if not nodes:
@@ -58,7 +59,7 @@ async def give_up_earlier(manager: GuestManager, guest: RunningGuest) -> None:
 
 
 def _node(path: str, format: str, size_bytes: int) -> dict[str, object]:
-    """Returns the block node for a new file with the drive's size. Zeroes are stored as holes."""
+    """Returns the ``blockdev-add`` options for the target file of a mirror. Zeroes are stored as holes."""
     protocol = protocol_of(path)
     return {
         "driver": format,

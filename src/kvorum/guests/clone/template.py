@@ -1,7 +1,7 @@
 """Converts a guest to a template: its disks become bases for linked clones, and it can't run any more.
 
-The configuration is changed first, with the lock ``clone``. From then on, the conversion is always completed:
-if it was interrupted, the remaining disks are converted later.
+The first step writes ``template: 1`` and ``lock: clone`` to the configuration. After that, the conversion is
+never rolled back: if it is interrupted, the remaining disks are converted later.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class Templates(Settler):
         return config
 
     async def make(self, vmid: int, disk: str = "", *, who: str, log: TaskLog) -> None:
-        """Convert a guest to a template. With ``disk``, convert only this disk to a base. Can be repeated.
+        """Convert a guest to a template. If ``disk`` is given, only that disk becomes a base image.
 
         Raises ``KvorumError``. The guest may already be a template after an error; another call converts the
         remaining disks.
@@ -107,7 +107,10 @@ class Templates(Settler):
                 self.left.set()
 
     async def _convert(self, config: GuestConfig, only: str, log: TaskLog) -> None:
-        """Convert the disks to bases. If one fails, still saves the new names of those before it."""
+        """Convert the disks to base images, then save their new names and unlock the guest.
+
+        If a disk fails, the new names of the disks that were already converted are still saved.
+        """
         bases: dict[str, str] = {}
         try:
             for key, disk in plan.drives(config, "").items():
