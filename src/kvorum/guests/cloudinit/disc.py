@@ -9,7 +9,10 @@ VOLUME_BYTES = 4 << 20
 
 
 def disc(label: str, files: Mapping[str, str]) -> bytes:
-    """Returns an ISO image with ``files`` (path to content). Raises ``ValueError`` if they are too large."""
+    """Returns an ISO image that contains ``files``, which maps paths to their content.
+
+    Raises ``ValueError`` if the image is larger than ``VOLUME_BYTES``.
+    """
     import pycdlib  # imported here, because only the creation of drives needs it
 
     iso = pycdlib.PyCdlib()

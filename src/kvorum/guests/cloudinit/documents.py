@@ -17,20 +17,21 @@ from collections.abc import Iterator, Mapping
 from kvorum.guests.cloudinit.settings import Card, Cloud
 
 Texts = Mapping[str, str]
-"""The texts by their kind: ``user``, ``network``, ``meta`` and ``vendor``."""
+"""The content of a cloud-init drive's files, by kind: ``user``, ``network``, ``meta`` and ``vendor``."""
 
 
 def generated(cloud: Cloud) -> dict[str, str]:
-    """Returns the texts ``user``, ``network`` and ``meta``, without the administrator's snippets."""
+    """Returns the generated ``user``, ``network`` and ``meta`` data. Ignores ``cicustom`` snippets."""
     user = _user_data(cloud)
     network = _network_config(cloud) if cloud.kind == "nocloud" else _interfaces(cloud)
     return with_meta(cloud, {"user": user, "network": network})
 
 
 def with_meta(cloud: Cloud, texts: Texts) -> dict[str, str]:
-    """Add the meta-data for these texts.
+    """Returns ``texts`` with the generated meta-data added under the key ``meta``.
 
-    If the texts change, the instance id changes too, so that cloud-init runs again.
+    The instance id is a hash of the user data and the network data, so cloud-init runs again if either
+    changes.
     """
     instance = hashlib.sha256("\0".join([texts["user"], texts["network"]]).encode()).hexdigest()[:40]
     if cloud.kind == "nocloud":
@@ -45,7 +46,7 @@ def with_meta(cloud: Cloud, texts: Texts) -> dict[str, str]:
 
 
 def files(cloud: Cloud, texts: Texts) -> tuple[str, dict[str, str]]:
-    """Returns the label of the drive and its files by path."""
+    """Returns the drive's volume label, and a mapping from each file's path to its content."""
     if cloud.kind == "nocloud":
         names = {
             "user": "user-data",
@@ -134,7 +135,7 @@ def _subnets(card: Card) -> Iterator[str]:
 
 
 def _interfaces(cloud: Cloud) -> str:
-    """Returns the network in the format of Debian's interfaces(5)."""
+    """Returns the network configuration in the format of Debian's interfaces(5)."""
     lines = ["auto lo", "iface lo inet loopback"]
     for index, card in enumerate(cloud.cards):
         lines += ["", f"auto {card.name}", *_stanzas(card)]

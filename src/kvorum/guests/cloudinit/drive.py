@@ -30,7 +30,7 @@ Row = dict[str, object]
 
 
 class CloudInit:
-    """The cloud-init drives of this node's guests."""
+    """Creates and writes the cloud-init drives of this node's guests."""
 
     def __init__(self, storages: Storages) -> None:
         self._storages = storages
@@ -38,9 +38,11 @@ class CloudInit:
     async def allocate(
         self, vmid: int, storage: str, reserving: Reserving = reserve_silently, like: VolumeId | None = None
     ) -> VolumeId:
-        """Create the volume for a guest's drive. Reuses an existing one, since ``write`` overwrites it.
+        """Create the volume for a guest's cloud-init drive, and return its id.
 
-        The volume gets the same file format as ``like`` if the storage supports it.
+        An existing volume with that name is reused, because ``write`` overwrites it anyway. If ``like`` is
+        given, the new volume gets the file format of that volume, provided that the storage supports the
+        format.
         """
         kind = self._storages.get(storage)
         return await self._place(vmid, _volume(kind, vmid, like), reserving)
@@ -83,7 +85,10 @@ class CloudInit:
             raise GuestError(f"{key}: '{volume}' can't be written: {error}") from error
 
     async def refresh(self, config: GuestConfig) -> GuestConfig:
-        """Write the guest's drive before a start. Returns the configuration with a record of its content."""
+        """Rewrite the guest's cloud-init drive, if it has one, before a start.
+
+        Returns the configuration with the written settings recorded in ``[special:cloudinit]``.
+        """
         if (key := drive_of(config)) is None:
             return config
         await self.write(config, key)
@@ -108,19 +113,22 @@ def drive_of(config: GuestConfig) -> str | None:
 
 
 def noted(config: GuestConfig) -> Mapping[str, str]:
-    """Returns the settings from which the drive's present content was created."""
+    """Returns the settings that the cloud-init drive was last written with."""
     return {key: setting.value for key, setting in config.document.settings(SECTION).items()}
 
 
 def with_note(config: GuestConfig) -> GuestConfig:
-    """Record that the drive has the present settings."""
+    """Returns the configuration with its current cloud-init settings recorded as written to the drive."""
     if noted(config) == told(config):
         return config
     return config.with_document(config.document.with_section(SECTION, dict(sorted(told(config).items()))))
 
 
 def pending_rows(config: GuestConfig) -> list[Row]:
-    """Returns a row for each setting: the value on the drive and the pending one. Hides passwords."""
+    """Returns an API row for each cloud-init setting, with the value on the drive and any pending change.
+
+    Passwords are masked.
+    """
     now, then = noted(config), told(config)
     rows: list[Row] = []
     for key in sorted(now.keys() | then.keys()):
@@ -140,7 +148,7 @@ def _shown(key: str, value: str) -> str:
 
 
 def _volume(kind: StorageKind, vmid: int, like: VolumeId | None) -> VolumeId:
-    """Returns the name of the drive's volume. On file storages it has a suffix, on block storages none."""
+    """Returns the volume id for a cloud-init drive. Only on file storages does the name have an extension."""
     wanted = [f"{vmid}/vm-{vmid}-cloudinit.{like.name.rpartition('.')[2]}"] if like is not None else []
     for name in (*wanted, f"{vmid}/vm-{vmid}-cloudinit.raw", f"vm-{vmid}-cloudinit"):
         volume = VolumeId(kind.id, name)
@@ -153,7 +161,7 @@ def _volume(kind: StorageKind, vmid: int, like: VolumeId | None) -> VolumeId:
 
 
 def new_drive(disk: Disk) -> str | None:
-    """Returns the storage if ``disk`` requests a new drive (``STORAGE:cloudinit``), else ``None``."""
+    """Returns the storage id if ``disk`` requests a new drive (``STORAGE:cloudinit``), else ``None``."""
     volume = disk.volume
     return volume.storage if volume is not None and volume.name == "cloudinit" else None
 

@@ -13,12 +13,12 @@ _MOST_BYTES = 255
 
 
 def is_hash(text: str) -> bool:
-    """Returns whether a text is already a hash."""
+    """Returns whether a text is a crypt(5) hash rather than a plain password."""
     return _HASH.fullmatch(text) is not None
 
 
 def hashed(password: str) -> str:
-    """Returns the password's hash with a new salt. A hash stays as it is. Raises ``KvorumError``."""
+    """Hashes a password with a new salt. An existing hash is returned unchanged. Raises ``KvorumError``."""
     if is_hash(password):
         return password
     phrase = password.encode()

@@ -13,12 +13,12 @@ KEYS = frozenset({
     "cicustom", "cipassword", "citype", "ciupgrade", "ciuser", "name", "nameserver", "searchdomain",
     "sshkeys",
 })  # fmt: skip
-"""Settings that the drive contains, besides those of ``FAMILIES``."""
+"""The settings that go onto the cloud-init drive, in addition to the numbered ones in ``FAMILIES``."""
 FAMILIES = ("ipconfig", "net")
 SECTION = "special:cloudinit"
-"""The section of the configuration that records the drive's present content."""
+"""The section of the configuration that records the settings that the drive was last written with."""
 MASK = "**********"
-"""Shown instead of a password."""
+"""The placeholder that is shown instead of a password."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,7 @@ class Cloud:
     """All settings of a guest for cloud-init."""
 
     kind: str
-    """``nocloud`` or ``configdrive2``."""
+    """The format of the cloud-init data (``citype``): ``nocloud`` or ``configdrive2``."""
     hostname: str
     user: str
     password_hash: str
@@ -45,7 +45,7 @@ class Cloud:
     nameservers: tuple[str, ...]
     search_domains: tuple[str, ...]
     custom: Mapping[str, VolumeId]
-    """Snippets that replace generated texts."""
+    """The snippets from ``cicustom`` that replace generated files, by kind, such as ``user``."""
 
     @classmethod
     def of(cls, config: GuestConfig) -> Cloud:
@@ -75,7 +75,7 @@ def masked(config: GuestConfig) -> GuestConfig:
 
 
 def told(config: GuestConfig) -> dict[str, str]:
-    """Returns the settings that determine the drive's content."""
+    """Returns the guest's current settings that determine the content of its cloud-init drive."""
     return {
         key: value
         for key, value in config.settings.items()
