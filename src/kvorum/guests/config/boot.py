@@ -9,11 +9,13 @@ from kvorum.guests.config.model import GuestConfig
 
 
 def joined(config: GuestConfig, changes: Mapping[str, str]) -> tuple[dict[str, str], str]:
-    """Returns the change to ``boot`` and a line for the task's log. Either can be empty.
+    """Decides how the boot order changes when ``changes`` add a disk to a guest.
 
-    A guest that was created without disks boots from its CD drives, then from the network. Its first disk
-    goes before them. Any other order was chosen by a user and stays. Nothing is decided if the change sets
-    ``boot`` itself.
+    Returns the new ``boot`` setting as a mapping, and a line for the task's log. Either can be empty. Both
+    are empty if ``changes`` already sets ``boot``.
+
+    A guest that was created without disks boots from its CD drives, then from the network. When it gets its
+    first disk, that disk is put at the front. Any other order was chosen by a user and is kept.
 
     A guest without ``boot`` boots from its first disk. If a new disk sorts before that disk, ``boot`` is set
     so that the guest still boots from the old one.
@@ -39,7 +41,7 @@ def joined(config: GuestConfig, changes: Mapping[str, str]) -> tuple[dict[str, s
 
 
 def _kept(after: GuestConfig, present: str, new: str) -> tuple[dict[str, str], str]:
-    """Return the setting that keeps the present first disk as the one to boot from."""
+    """Return a ``boot`` setting and a log line, if needed to keep booting from the disk ``present``."""
     if "boot" in after.settings or "bootdisk" in after.settings or new == present:
         return {}, ""
     order = [present if name == new else name for name in after.boot_devices]

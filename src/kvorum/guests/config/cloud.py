@@ -64,7 +64,7 @@ def ssh_keys(text: str) -> tuple[str, ...]:
 
 
 def custom(text: str) -> dict[str, VolumeId]:
-    """Returns the snippets that ``cicustom`` names. Raises ``ValueError``."""
+    """Parses ``cicustom`` into a snippet volume for each kind, such as ``user``. Raises ``ValueError``."""
     parts = property_string.parse(text)
     known(parts, "cicustom", CUSTOM)
     found = {key: VolumeId.parse(value) for key, value in parts.items()}
@@ -80,13 +80,13 @@ def words(text: str) -> list[str]:
 
 
 def check_nameservers(text: str) -> None:
-    """Raise ``ValueError`` unless all words are IP addresses."""
+    """Raise ``ValueError`` unless every entry of a ``nameserver`` list is an IP address."""
     for word in words(text):
         _address("nameserver", word, None)
 
 
 def check_search_domains(text: str) -> None:
-    """Raise ``ValueError`` unless all words are domains."""
+    """Raise ``ValueError`` unless every entry of a ``searchdomain`` list is a domain name."""
     for word in words(text):
         if not _DOMAIN.fullmatch(word):
             raise ValueError(f"'{word}' is not a domain")

@@ -1,13 +1,13 @@
 """Reads and edits the text of a guest's configuration.
 
-A file has notes as comments and ``key: value`` lines, then ``[sections]``: snapshots (by name), ``[PENDING]``
-and ``[special:…]``. ``render`` returns exactly the text that was read, with its encoding, line ends, order
-and unparsable lines. An edit changes only the lines of its settings. New keys are inserted in alphabetical
-order.
+A file begins with its main part, which has the guest's notes as comments, and ``key: value`` lines. Sections
+follow: ``[PENDING]``, ``[special:…]``, and one for each snapshot, named after it. ``render`` returns exactly
+the text that was read, with its encoding, line ends, order and unparsable lines. An edit changes only the
+lines of its settings. New keys are inserted in alphabetical order.
 
 Parsing never fails. Lines end with a newline, or with a carriage return if the file has no newline at all.
-Invisible characters around keys and values are ignored. A setting without a value is not set. If a key occurs
-several times, its last line counts.
+Invisible characters around keys and values are ignored. A key with an empty value counts as not set. If a key
+occurs several times, its last line counts.
 """
 
 from __future__ import annotations
@@ -45,12 +45,12 @@ class Part:
     name: str
     """The section's name; empty for the main part."""
     first: int
-    """The index of its first line, counted from 0."""
+    """The index of the part's first line in the file, counted from 0."""
     lines: tuple[str, ...]
 
     @cached_property
     def entries(self) -> tuple[tuple[int, str, str], ...]:
-        """All settings as line number (counted from 1), key and value. The value may be empty."""
+        """The line number (from 1), key and value of each ``key: value`` line. A value may be empty."""
         found = []
         for number, line in enumerate(self.lines, start=self.first + 1):
             if entry := _entry(line):
@@ -89,11 +89,11 @@ class Document:
     file: str = ""
     """The file's name for error messages."""
     mark: str = ""
-    """The byte-order mark."""
+    """The byte-order mark at the start of the file; empty if there is none."""
 
     @classmethod
     def parse(cls, text: str, file: str = "") -> Document:
-        """Split a file's text."""
+        """Create a document from a file's text. Never raises."""
         mark, rest = plain_text.unmarked(text)
         line = _OLD_LINE if "\r" in rest and "\n" not in rest else _LINE
         return cls(tuple(line.findall(rest)), file, mark)
@@ -232,7 +232,7 @@ class Document:
 
 
 def _entry(line: str) -> tuple[str, str] | None:
-    """Returns the key and the value if the line is a setting."""
+    """Returns the key and the value of a ``key: value`` line, or ``None`` for any other line."""
     key, colon, value = line.partition(":")
     key = plain_text.stripped(key)
     return (key, plain_text.readable(plain_text.stripped(value))) if colon and _KEY.fullmatch(key) else None
@@ -244,19 +244,19 @@ def _key(line: str) -> str | None:
 
 
 def _note(line: str) -> str | None:
-    """Returns the text of the line if it is a comment."""
+    """Returns the text after the ``#`` of a comment line, or ``None`` for any other line."""
     before, sign, text = line.partition("#")
     return text[: len(text) - len(_end(text))] if sign and not plain_text.stripped(before) else None
 
 
 def _title(line: str) -> str | None:
-    """Returns the name of the section that a line begins. Any line that starts with ``[`` begins one."""
+    """Returns the section's name if the line starts with ``[``, or ``None`` for any other line."""
     match = _TITLE.match(plain_text.stripped(line))
     return plain_text.stripped(match[1]) or "?" if match else None
 
 
 def _end(line: str) -> str:
-    """Returns the line end of a line."""
+    """Returns the newline and carriage return characters at the end of a line; empty if there are none."""
     return line[len(line.rstrip("\r\n")) :] if line.endswith(("\n", "\r")) else ""
 
 

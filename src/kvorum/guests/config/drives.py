@@ -1,6 +1,6 @@
 """Decides which volumes belong to a guest, and what happens to them when its drives change.
 
-No volume is lost unless this is requested, and no volume is attached twice.
+A volume that the guest owns is kept unless the user asks to destroy it, and no volume is attached twice.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from kvorum.guests.config.devices import BUSES, STATE_DISKS, Disk
 
 _CLOUDINIT = re.compile(r"(?:.*/)?vm-\d+-cloudinit(?:\.[a-z0-9]+)?")
 _BASE = re.compile(r"(?:\d+/)?base-\d+-[^/]+/")
-"""The prefix in the name of a linked clone: the volume that it is based on."""
+"""Matches the prefix of a linked clone's volume name. The prefix names the base volume."""
 _FOLDER = re.compile(r"(\d+)/[^/]+")
 _FILE = re.compile(r"(?:\d+/)?(?:vm|base)-(\d+)-[^/]+")
 
@@ -34,7 +34,7 @@ def is_disk_key(key: str) -> bool:
 
 
 def readable(settings: Mapping[str, str]) -> dict[str, Disk]:
-    """Returns the drives whose volumes can be read, sorted by key."""
+    """Parses the drives among ``settings`` and returns them sorted by key. Skips those that don't parse."""
     found = {}
     for key, value in sorted(settings.items()):
         if is_disk_key(key):
@@ -51,9 +51,10 @@ def is_cloudinit(disk: Disk) -> bool:
 
 
 def carries_itself(key: str, disk: Disk, *, running: bool) -> bool:
-    """Returns whether a drive is moved without copying its content.
+    """Returns whether a drive can move to another node without a copy of its volume.
 
-    Cloud-init drives are generated again. The TPM's state of a running guest is transferred with its memory.
+    This is true for a cloud-init drive, which is generated again, and for the TPM state of a running guest,
+    which is transferred with the guest's memory.
     """
     return is_cloudinit(disk) or (running and key == "tpmstate0")
 
@@ -82,7 +83,7 @@ def content(volume: VolumeId) -> str:
 
 
 def misuse(disk: Disk) -> str:
-    """Returns why a drive can't use its volume, with the remedy; empty if it can.
+    """Returns an error message if a drive's volume has the wrong content type, else an empty string.
 
     A disk needs a disk image. A CD drive needs an ISO image or a disk image. QEMU never opens anything else.
     """
@@ -122,7 +123,10 @@ def owned(vmid: int, disk: Disk) -> VolumeId | None:
 def kept_volumes(
     settings: Mapping[str, str], delete: Iterable[str], made: Mapping[str, str]
 ) -> dict[str, str]:
-    """Returns new ``unused`` settings for the volumes of drives that are removed or replaced."""
+    """Returns new ``unused`` settings for the volumes of drives that are removed or replaced.
+
+    ``delete`` contains the keys that are removed from ``settings``, and ``made`` contains the new values.
+    """
     kept: dict[str, str] = {}
     attached, going = _attached(made), frozenset(delete)
     for key, disk in _drives(settings).items():
@@ -133,7 +137,7 @@ def kept_volumes(
 
 
 def taken_up(settings: Mapping[str, str], made: Mapping[str, str]) -> frozenset[str]:
-    """Returns the ``unused`` settings whose volumes are attached as drives now."""
+    """Returns the keys of the ``unused`` entries whose volumes the new settings ``made`` attach as drives."""
     attached = _attached(made)
     unused = {key: Disk.parse(value) for key, value in settings.items() if key.startswith("unused")}
     return frozenset(key for key, disk in unused.items() if disk.file in attached)

@@ -1,6 +1,6 @@
-"""Parses further hardware settings: random numbers, watchdog, sound, NUMA nodes, SMBIOS, USB and start order.
+"""Parses the settings for RNG, watchdog, sound, NUMA nodes, SMBIOS, USB and start order.
 
-Each class parses a property string, and raises ``ValueError`` with a one-sentence message.
+Each class parses a property string, and raises ``ValueError`` with a one-sentence message if it is invalid.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _MAX_CPU = 8191
 
 
 def known(parts: Mapping[str, str], what: str, names: Iterable[str]) -> None:
-    """Raise ``ValueError`` if a property is not among these names."""
+    """Raise ``ValueError`` if ``parts`` has a key that is not in ``names``. ``what`` names the setting."""
     allowed = tuple(names)
     for key in parts:
         if key not in allowed:
@@ -60,7 +60,7 @@ def numbers(text: str, separator: str = ",") -> frozenset[int]:
 
 @dataclass(frozen=True, slots=True)
 class Rng:
-    """A random number generator for the guest, with up to ``max_bytes`` in each period; 0 is no limit."""
+    """A guest's random number generator. It supplies at most ``max_bytes`` per period (0: no limit)."""
 
     source: str
     max_bytes: int
@@ -158,7 +158,7 @@ _UUID = re.compile(r"[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}")
 
 @dataclass(frozen=True, slots=True)
 class Smbios:
-    """The machine's identity in the firmware (SMBIOS type 1). ``fields`` keeps the order of the setting."""
+    """The system information that the guest sees (SMBIOS type 1). ``fields`` is in the configured order."""
 
     fields: Mapping[str, str]
 
@@ -193,11 +193,11 @@ class Usb:
     """A USB device: a host device (by vendor and product id, or by port), a mapping, or a SPICE channel."""
 
     host: str
-    """The value in the configuration."""
+    """The ``host`` property as written in the configuration; empty for a mapping."""
     ids: str = ""
-    """``VENDOR:PRODUCT`` in lower-case hex."""
+    """The device's ``VENDOR:PRODUCT`` id in lower-case hex; empty unless it is selected by id."""
     port: str = ""
-    """``BUS-PORT``, as in sysfs."""
+    """The host's port as ``BUS-PORT``, as in sysfs; empty unless the device is selected by port."""
     mapping: str = ""
     spice: bool = False
 
@@ -243,7 +243,7 @@ HOTPLUG = ("network", "disk", "cpu", "memory", "usb", "cloudinit")
 
 
 def hotplug(text: str) -> frozenset[str]:
-    """Returns the kinds of devices that can be changed while the guest runs. Raises ``ValueError``."""
+    """Parses a ``hotplug`` value into the kinds of devices that can be hotplugged. Raises ``ValueError``."""
     if text in ("0", "1"):
         return frozenset({"network", "disk", "usb"}) if text == "1" else frozenset()
     words = frozenset(filter(None, map(stripped, text.replace(";", ",").split(","))))

@@ -48,38 +48,41 @@ class GuestConfig:
     document: Document
     settings: Mapping[str, str]
     unread: Mapping[str, str] = field(default_factory=dict)
-    """The settings of the main part that can't be read and have no effect, with their original values."""
+    """The invalid settings of the main part, with their original values. They have no effect."""
     faults: tuple[Fault, ...] = ()
-    """The faults in the main part and in the pending changes."""
+    """The errors that were found in the main part of the file and in the pending changes."""
     version: int | None = field(default=None, compare=False)
-    """The version of the file from which this configuration was read. Edits keep it."""
+    """The store version of the file that this configuration was read from. Edited copies inherit it."""
 
     @classmethod
     def parse(cls, vmid: int, text: str, file: str = "", version: int | None = None) -> GuestConfig:
-        """Read a whole file. Never raises: settings that can't be read have no effect, and are ``faults``."""
+        """Parse a configuration file. Never raises: invalid settings are ignored and listed in ``faults``."""
         return cls._of(vmid, Document.parse(text, file or f"{vmid}.conf"), version)
 
     @classmethod
     def _of(cls, vmid: int, document: Document, version: int | None) -> GuestConfig:
         main, waiting = reading.read(document), reading.read(document, SECTION)
         later = (
-            replace(each, essential=False)  # the running guest does not need them
+            replace(each, essential=False)  # a pending change is not in effect yet
             for each in waiting.faults
             if each.key != "delete"
         )
         return cls(vmid, document, main.settings, main.unread, (*main.faults, *later), version)
 
     def edit(self, changes: Mapping[str, str], delete: frozenset[str] = frozenset()) -> GuestConfig:
-        """Change settings. The values must already be normalized (``options.spelled``). Other lines stay."""
+        """Returns a copy with ``changes`` set and the keys in ``delete`` removed. Other lines are kept.
+
+        The values must already be normalized with ``options.spelled``.
+        """
         return self.with_document(self.document.edit(changes, delete))
 
     def with_document(self, document: Document) -> GuestConfig:
-        """Replace the document, and read the settings from it."""
+        """Returns a configuration for the same guest whose settings are read from ``document``."""
         return GuestConfig._of(self.vmid, document, self.version)
 
     @property
     def trouble(self) -> str:
-        """All faults in one text; empty if there are none."""
+        """The messages of all ``faults``, joined with semicolons; empty if there are none."""
         return "; ".join(map(str, self.faults))
 
     def check_complete(self) -> None:
@@ -115,13 +118,16 @@ class GuestConfig:
         return self.edit({free_key("unused", self.settings): disk.file})
 
     def applied(self) -> GuestConfig:
-        """Apply the pending changes. Volumes that are to be destroyed become ``unused``."""
+        """Returns the configuration with its pending changes applied.
+
+        The volumes of deleted drives become ``unused``, even those that are marked for destruction.
+        """
         pending = self.pending
         return self.with_pending(pending.left()).changed(pending.changes, frozenset(pending.delete))
 
     @property
     def to_destroy(self) -> frozenset[str]:
-        """The drives whose pending deletion destroys their volumes. A protected guest has none."""
+        """The keys of drives that are pending deletion with their volumes. Empty for a protected guest."""
         return frozenset() if self.flag("protection") else self.pending.forced
 
     def text(self, key: str, default: str = "") -> str:
@@ -158,7 +164,7 @@ class GuestConfig:
 
     @property
     def cpus(self) -> int:
-        """The number of plugged virtual CPUs. All of them if ``vcpus`` is 0 or not set."""
+        """The number of active virtual CPUs: ``vcpus``, or sockets × cores if ``vcpus`` is 0 or not set."""
         most = self.cores * self.sockets
         return min(self.number("vcpus", 0) or most, most)
 
@@ -200,7 +206,7 @@ class GuestConfig:
 
     @property
     def bus_disks(self) -> dict[str, Disk]:
-        """The drives on a bus, which the guest sees as disks."""
+        """The drives on an IDE, SATA, SCSI or VirtIO bus: all except ``efidisk0`` and ``tpmstate0``."""
         return {key: disk for key, disk in self.disks.items() if key not in STATE_DISKS}
 
     @property
@@ -263,12 +269,12 @@ class GuestConfig:
 
     @property
     def smbios(self) -> Smbios:
-        """The machine's identity in the firmware."""
+        """The SMBIOS system information that the guest sees, from ``smbios1``."""
         return Smbios.parse(self.settings["smbios1"]) if "smbios1" in self.settings else Smbios({})
 
     @property
     def numa_nodes(self) -> dict[str, NumaNode]:
-        """The NUMA nodes by key, sorted. If there are none, ``numa`` creates one for each socket."""
+        """The configured NUMA nodes, sorted by key. Without any, ``numa: 1`` gives one node per socket."""
         return {k: NumaNode.parse(v) for k, v in sorted(self.settings.items()) if _NUMA_KEY.fullmatch(k)}
 
     @property
@@ -292,7 +298,7 @@ class GuestConfig:
 
     @property
     def boot_devices(self) -> tuple[str, ...]:
-        """The devices to boot from, in order. By default the first disk, the CD drives and the first card."""
+        """The boot devices in order. Default: the first disk, the CD drives, and the first network card."""
         order = devices.boot_order(self.settings["boot"]) if "boot" in self.settings else ("c", "d", "n")
         return tuple(name for entry in order for name in self._boot_entry(entry))
 

@@ -1,9 +1,10 @@
 """Lists all settings that a guest's configuration may have, and checks their values.
 
 The table follows the schema of the API (pve-apidoc.json). Numbered families (``net[n]``) have one entry. A
-check raises ``ValueError`` with a sentence. ``spelled`` normalizes a value, however it was typed. ``shown``
-converts it to the type that the schema gives for answers. Some settings are for hardware that this version
-does not support. Such settings are kept, but a guest that has one can't start (``unsupported``).
+failed check raises ``ValueError`` with a message for the user. ``spelled`` normalizes a value that a user has
+typed. ``shown`` converts a value to the type that it has in API responses. Some settings are for hardware
+that this version does not support. Such settings are kept, but a guest that has one can't start
+(``unsupported``).
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ Check = Callable[[str], object]
 
 @dataclass(frozen=True, slots=True)
 class Option:
-    """One setting: its check, what is allowed, and how a valid value is normalized and shown."""
+    """The definition of a setting: how its values are validated, normalized and shown in the API."""
 
     check: Check
     allowed: str
@@ -33,7 +34,7 @@ class Option:
 
 
 def option(key: str) -> Option:
-    """Returns the setting with this name. Raises ``ValueError`` if there is none."""
+    """Returns the definition of the setting ``key``. Raises ``ValueError`` if there is no such setting."""
     if found := _OPTIONS.get(key):
         return found
     match = re.fullmatch(r"([a-z]+)(\d+)", key)
@@ -57,7 +58,7 @@ def _exists(key: str) -> bool:
 
 
 def check(key: str, value: str) -> None:
-    """Check one setting. Raises ``ValueError`` with the fault and what is allowed."""
+    """Validate a setting. Raises ``ValueError``, whose message says what is wrong and what is allowed."""
     found = option(key)
     try:
         found.check(value)
@@ -68,9 +69,10 @@ def check(key: str, value: str) -> None:
 
 
 def spelled(key: str, value: str) -> str:
-    """Check one setting and return its normalized value, which is empty if the value has no content.
+    """Validate a setting and return its normalized value.
 
-    Raises ``ValueError`` like ``check``.
+    Returns an empty string if the value is blank or has only separators, such as ``,,``. Raises
+    ``ValueError`` like ``check``.
     """
     if key != "description":
         value = plain_text.stripped(value)
@@ -182,7 +184,7 @@ _FLAGS = frozenset({
     "guest-fsfreeze", "hidden", "iothread", "legacy-igd", "link_down", "pcie", "pre-enrolled-keys",
     "replicate", "ro", "rombar", "scsiblock", "shared", "snapshot", "ssd", "usb3", "x-vga",
 })  # fmt: skip
-"""The names of the booleans in property strings."""
+"""The keys in property strings whose values are booleans."""
 
 
 def _boolean(text: str) -> int:

@@ -25,9 +25,9 @@ class Pending:
 
     changes: Mapping[str, str] = field(default_factory=dict)
     delete: Mapping[str, bool] = field(default_factory=dict)
-    """The settings that are to be deleted, and whether their volumes are destroyed too."""
+    """Maps each setting that is to be deleted to whether its volume is destroyed too."""
     unread: Mapping[str, str] = field(default_factory=dict)
-    """Changes that can't be read. They have no effect, and stay until they are replaced or reverted."""
+    """Pending changes that are invalid. They have no effect, and stay until they are replaced or reverted."""
 
     def __bool__(self) -> bool:
         return bool(self.changes or self.delete)
@@ -47,7 +47,7 @@ class Pending:
         return cls(found.settings, delete, unread)
 
     def put(self, document: Document) -> Document:
-        """Replace the pending changes in a configuration."""
+        """Returns ``document`` with these changes as the content of its ``[PENDING]`` section."""
         settings = dict(sorted({**self.unread, **self.changes}.items()))
         if self.delete:
             words = [f"!{key}" if force else key for key, force in sorted(self.delete.items())]
@@ -65,7 +65,7 @@ class Pending:
         )
 
     def left(self) -> Pending:
-        """Returns what is still pending after all readable changes have been applied."""
+        """Returns what stays pending after the changes have been applied: only the invalid changes."""
         return Pending(unread=self.unread)
 
     def revert(self, keys: Iterable[str]) -> Pending:
@@ -83,7 +83,7 @@ class Pending:
 def rows(settings: Mapping[str, str], pending: Pending) -> list[Row]:
     """Returns a row for each setting: its value, its pending value, and whether it will be deleted.
 
-    ``delete`` is 2 if the volume is destroyed too.
+    A row's ``delete`` is 1 for a pending deletion, and 2 if the drive's volume will be destroyed too.
     """
     found: list[Row] = []
     for key in sorted(settings.keys() | pending.changes.keys()):

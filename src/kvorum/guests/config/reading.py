@@ -3,10 +3,11 @@
 A setting that can't be read has no effect, and is reported as a ``Fault``. The other settings stay in effect:
 a file is never refused as a whole. Only changes are checked strictly (``options.check``).
 
-This module also decides whether a guest may start without a setting. The guest must not start if it would
-lack a disk, a network card or a limit, or if its hardware would change. Unknown settings are kept, and do not
-prevent a start. Protective settings stay in effect: a ``lock``, ``protection`` or ``template`` that can't be
-read counts as set. A drive keeps its volume if the volume can be read, even if its options are wrong.
+This module also decides whether a guest may start although one of its settings is invalid. The guest must not
+start if it would lack a disk, a network card or a limit, or if its hardware would change. Unknown settings
+are kept, and do not prevent a start. Protective settings stay in effect: a ``lock``, ``protection`` or
+``template`` that can't be read counts as set. A drive keeps its volume if the volume can be read, even if its
+options are wrong.
 """
 
 from __future__ import annotations
@@ -27,7 +28,10 @@ _MAY_LACK = re.compile(
     r"migrate_(?:downtime|speed)|name|onboot|parent|protection|rng0|shares|snap(?:state|time)|spice_enhancements|"
     r"startup|tablet|tags|tdf|unused\d+|vga|vmstatestorage|watchdog"
 )
-"""Settings that a guest may start without. They do not change its disks, cards, limits or other hardware."""
+"""Matches the settings that don't prevent a start if they are invalid.
+
+Ignoring one of them does not affect the guest's disks, network cards, limits or other essential hardware.
+"""
 _CLOUD = re.compile(r"ci\w+|ipconfig\d+|nameserver|searchdomain|sshkeys")
 _CARD = re.compile(r"net\d+")
 _WORD = re.compile(r"[A-Za-z][\w-]*")
@@ -35,7 +39,7 @@ _WORD = re.compile(r"[A-Za-z][\w-]*")
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """One fault in a configuration."""
+    """An error in a configuration file, such as an invalid value, with its location and its cause."""
 
     key: str
     """The setting's key; empty if the line is not a setting."""
@@ -57,7 +61,7 @@ class Fault:
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """The content of one part of a document."""
+    """The result of reading the main part or one section of a configuration: its settings and its faults."""
 
     settings: dict[str, str]
     """The settings that are in effect, normalized."""
@@ -98,12 +102,12 @@ def _known(key: str) -> bool:
 
 
 def _essential(key: str) -> bool:
-    """Returns whether the guest needs a setting to start. Ignores upper and lower case."""
+    """Returns whether an invalid value of this setting prevents a start. The key is case-insensitive."""
     return _known(key.lower()) and not _MAY_LACK.fullmatch(key.lower())
 
 
 def _kept(key: str, value: str) -> str:
-    """Returns the part of an invalid value that stays in effect; can be empty."""
+    """Returns the value to use in place of an invalid one, or an empty string to ignore the setting."""
     if key == "lock":
         return value
     if is_disk_key(key) and _known(key):

@@ -91,9 +91,9 @@ _FLAGS = frozenset(
      "pre-enrolled-keys"}
 )  # fmt: skip
 _NAMED = {"serial": 20, "model": 40, "vendor": 8, "product": 16}
-"""The percent-encoded identity strings that a disk reports to its guest, with their maximum size in bytes."""
+"""The maximum length in bytes of each string that a disk reports to its guest, after percent-decoding."""
 THROTTLES = frozenset(name for name in _DISK_KEYS if name.startswith(("bps", "iops", "mbps")))
-"""The I/O limits of a disk. They are whole numbers; only those of ``mbps`` may have a fraction."""
+"""The names of a disk's I/O limits. Values are whole numbers, but ``mbps`` limits may have a fraction."""
 _SIZE_WITH_UNIT = re.compile(r"(\d+(?:\.\d+)?)\s*([KMGTkmgt])(?:i?[Bb])?")
 _UNITS = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 
@@ -108,9 +108,10 @@ class Disk:
 
     @classmethod
     def parse(cls, text: str) -> Disk:
-        """Parse ``FILE,key=value,…``. Raises ``ValueError`` only if no volume can be read.
+        """Parse ``FILE,key=value,…``. Raises ``ValueError`` only if ``FILE`` is missing or invalid.
 
-        This way a drive's volume is known even if its options are wrong. ``check`` validates the options.
+        The options are validated separately by ``check``, so that a drive's volume is known even if they are
+        wrong.
         """
         file, options = "", {}
         for key, value in property_string.parts(text):
@@ -159,7 +160,7 @@ class Disk:
 
     @property
     def volume(self) -> VolumeId | None:
-        """The volume. ``None`` for a path and for an empty drive."""
+        """The id of the drive's volume, or ``None`` if the drive is a path or is empty."""
         return None if self.file.startswith("/") or ":" not in self.file else VolumeId.parse(self.file)
 
     @property
@@ -171,25 +172,25 @@ class Disk:
 
     @property
     def size_bytes(self) -> int | None:
-        """The size in the configuration. ``None`` if it is missing or can't be read."""
+        """The drive's ``size`` option in bytes, or ``None`` if the option is missing or invalid."""
         try:
             return parse_size(self.options["size"]) if "size" in self.options else None
         except ValueError:
             return None
 
     def flag(self, name: str, default: bool = False) -> bool:
-        """Returns a boolean option, or the default if it can't be read."""
+        """Returns a boolean option, or ``default`` if the option is missing or invalid."""
         try:
             return property_string.boolean(self.options[name]) if name in self.options else default
         except ValueError:
             return default
 
     def named(self, name: str) -> str:
-        """Returns the decoded value of an option that the guest sees, such as ``serial``; can be empty."""
+        """Returns the percent-decoded value of an option such as ``serial``; empty if it is not set."""
         return unquote(self.options.get(name, ""))
 
     def with_volume(self, volume: VolumeId, size_bytes: int) -> Disk:
-        """Returns the drive with another volume and its size. Drops the options that described a new disk."""
+        """Returns a copy of the drive with this volume and size. Drops ``format`` and ``import-from``."""
         kept = {k: v for k, v in self.options.items() if k not in ("size", "format", "import-from")}
         return Disk(str(volume), {**kept, "size": render_size(size_bytes)})
 
@@ -237,7 +238,7 @@ def parse_size(text: str) -> int:
 
 
 def render_size(size_bytes: int) -> str:
-    """Returns the size with the largest unit that divides it."""
+    """Formats a size with the largest unit that divides it evenly, such as ``4G`` or ``1536M``."""
     for unit in ("T", "G", "M", "K"):
         if size_bytes and size_bytes % _UNITS[unit] == 0:
             return f"{size_bytes // _UNITS[unit]}{unit}"

@@ -53,7 +53,7 @@ class Cpu:
 
 @dataclass(frozen=True, slots=True)
 class Vga:
-    """The display."""
+    """A guest's display adapter, from the setting ``vga``."""
 
     type: str
     memory_mib: int | None
@@ -89,7 +89,7 @@ class Vga:
 
 @dataclass(frozen=True, slots=True)
 class Agent:
-    """The channel to the guest agent."""
+    """The options of the QEMU guest agent, from the setting ``agent``."""
 
     enabled: bool
     type: str
@@ -132,7 +132,7 @@ class Machine:
     aw_bits: int | None = None
     """The address width of the IOMMU."""
     sleep: Mapping[str, bool] = field(default_factory=dict)
-    """Allows or forbids suspend to RAM (``s3``) and to disk (``s4``). Unset options have no key."""
+    """Maps ``s3`` (suspend to RAM) and ``s4`` (to disk) to whether they are allowed, if they are set."""
 
     _FORM: ClassVar[re.Pattern[str]] = re.compile(
         r"pc|q35|pc-(?:i440fx|q35)-\d+(?:\.\d+)+(?:\+pve\d+)?(?:\.pxe)?"
@@ -170,7 +170,7 @@ class Machine:
 
 
 def memory_mib(text: str) -> int:
-    """Returns the MiB of ``2048`` or ``current=2048``. Raises ``ValueError``."""
+    """Parses a ``memory`` value, such as ``2048`` or ``current=2048``, into MiB. Raises ``ValueError``."""
     value = property_string.parse(text, "current").get("current", "")
     if not value.isdigit() or not 16 <= int(value) <= 4_178_944:
         raise ValueError(f"'{text}' is not an amount of memory")
@@ -181,7 +181,11 @@ _BOOTABLE = re.compile(r"(ide|sata|scsi|virtio|net|usb|hostpci)\d+")
 
 
 def boot_order(text: str) -> tuple[str, ...]:
-    """Returns the devices of ``order=scsi0;net0``, or the letters of the old form. Raises ``ValueError``."""
+    """Parses a ``boot`` value. Raises ``ValueError``.
+
+    Returns the device names for a value such as ``order=scsi0;net0``, and the single letters for a legacy
+    value such as ``cdn``.
+    """
     words = [word for word in re.split(r"[,;\s]+", text.removeprefix("order=")) if word]
     told = text.startswith("order=") and not re.search(r"[,\s]\S", text)
     if words and not told and all(_BOOTABLE.fullmatch(word) for word in words):

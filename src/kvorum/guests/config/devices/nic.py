@@ -92,7 +92,7 @@ class Nic:
 
     @property
     def trunks(self) -> tuple[tuple[int, int], ...]:
-        """The VLANs that pass tagged, as inclusive ranges. Raises ``ValueError``."""
+        """The VLANs that the guest sees tagged, as inclusive ranges of VLAN ids. Raises ``ValueError``."""
         ranges = []
         for word in (part for part in self.options.get("trunks", "").split(";") if part):
             first, dash, last = word.partition("-")
@@ -108,7 +108,7 @@ class Nic:
 
     @property
     def rate_bytes_s(self) -> int:
-        """The highest rate in each direction; 0 for no limit. Raises ``ValueError``."""
+        """The card's bandwidth limit in each direction; 0 for no limit. Raises ``ValueError``."""
         text = self.options.get("rate", "0")
         if not re.fullmatch(r"\d{1,6}(\.\d{1,6})?", text):
             raise ValueError(f"rate={text} is not a rate in megabytes per second; write for example 12.5")
@@ -120,5 +120,5 @@ class Nic:
         return max(1, int(self.options.get("queues", "0"))) if self.model == "virtio" else 1
 
     def with_mac(self, mac: str) -> Nic:
-        """Returns the same card with this address."""
+        """Returns a copy of the card with this MAC address."""
         return Nic(self.model, mac, self.bridge, self.options)
