@@ -25,7 +25,7 @@ _numbers = itertools.count()
 async def show(
     socket: WebSocket, manager: GuestManager, guest: RunningGuest, password: str, *, demanded: bool
 ) -> str:
-    """Pass data between a client and a guest's display until one side ends.
+    """Relay data between a VNC client and a guest's display until either side disconnects.
 
     Returns why the console ended (empty if the client closed it). Raises ``KvorumError`` if the client does
     not know the password.

@@ -10,7 +10,7 @@ END_DEADLINE_S = 5.0
 
 
 async def why_ended(manager: GuestManager, guest: RunningGuest) -> str:
-    """Returns why QEMU has closed a console."""
+    """Returns a message for the client that says why QEMU has closed its console."""
     vmid, here = guest.vmid, manager.store.node
     if not await guest.process.wait(END_DEADLINE_S):
         return f"VM {vmid} closed this console; open the console again"

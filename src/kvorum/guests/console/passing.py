@@ -1,6 +1,6 @@
-"""Connects to a console in QEMU, and passes data between it and a client.
+"""Connects to a guest's VNC or SPICE display, and relays data between the display and a client.
 
-QEMU gets one end of a socket pair by QMP.
+To connect, the daemon creates a socket pair and passes one end to QEMU over QMP.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ class Display:
         self._writer = writer
 
     async def read(self) -> bytes | None:
-        """Returns the next data; ``None`` at the end."""
+        """Returns the next chunk of data from QEMU, or ``None`` if QEMU has closed the connection."""
         return await self._reader.read(CHUNK_BYTES) or None
 
     async def write(self, data: bytes) -> None:
-        """Send data. Waits while QEMU does not read."""
+        """Send data to QEMU. Waits while the send buffer is full."""
         self._writer.write(data)
         await self._writer.drain()
 
@@ -75,9 +75,10 @@ async def passed(
     display: Display,
     pieces: Callable[[bytes], Iterable[bytes]] = lambda data: (data,),
 ) -> str:
-    """Pass data both ways until one side ends. Returns the reason (empty if the client closed).
+    """Relay data between a client and a display until either side disconnects.
 
-    ``pieces`` cuts the data for the client into messages.
+    Returns why the console ended, or an empty string if the client disconnected. ``pieces`` splits the data
+    from QEMU into websocket messages.
     """
 
     async def shown() -> None:

@@ -53,14 +53,15 @@ Send = Callable[[bytes], Awaitable[object]]
 
 
 def new_password() -> str:
-    """Returns a random password with the longest length that VNC supports."""
+    """Returns a random password of the maximum length that VNC supports."""
     return secrets.token_urlsafe(PASSWORD_LENGTH)[:PASSWORD_LENGTH]
 
 
 async def admit(client: ByteStream, send: Send, password: str, *, demanded: bool) -> None:
-    """Carry out the handshake with a client, including its ClientInit. Consoles are always shared.
+    """Act as the server in the RFB handshake with a client, up to and including its ClientInit message.
 
-    Unless ``demanded`` is set, the client may skip authentication. Raises ``BadClient`` for a wrong password.
+    The shared flag in that message is ignored, because consoles are always shared. The client may skip
+    authentication unless ``demanded`` is set. Raises ``BadClient`` for a wrong password.
     """
     await send(VERSION)
     minor = _minor(await client.exactly(12))
@@ -88,7 +89,7 @@ async def admit(client: ByteStream, send: Send, password: str, *, demanded: bool
 
 
 async def enter(server: ByteStream, send: Send) -> None:
-    """Carry out the handshake with a server that needs no password. Raises ``KvorumError``."""
+    """Act as the client in the RFB handshake with QEMU, which needs no password. Raises ``KvorumError``."""
     version = await server.exactly(12)
     if not version.startswith(b"RFB 003."):
         raise KvorumError(f"QEMU's display uses an unsupported protocol: {version!r}")

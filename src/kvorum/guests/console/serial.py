@@ -1,7 +1,7 @@
 """Connects clients to guests' serial ports by websocket. All clients of a port share one connection.
 
-QEMU serves only one client at a time, and others would wait without notice. The connection exists only while
-there are clients, so that other programs can use the port meanwhile. The slowest client determines the speed.
+QEMU serves only one client at a time, and others would wait without notice. The daemon closes the connection
+when the last client leaves, so that other programs can use the port. The slowest client determines the speed.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ CHUNK_BYTES = 16 << 10
 
 
 class _Line:
-    """One port that has clients."""
+    """The connection to one serial port in QEMU, shared by all clients of that port."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
@@ -56,7 +56,7 @@ class _Line:
         try:
             while data := await self._reader.read(CHUNK_BYTES):
                 for looker in tuple(self._lookers):
-                    with contextlib.suppress(ConnectionError):  # that client's task notices it
+                    with contextlib.suppress(ConnectionError):  # the client's own task handles this
                         await looker.send(data)
         except ConnectionError:
             pass  # QEMU was ended by a signal
@@ -73,9 +73,10 @@ class SerialPorts:
         self._opening = asyncio.Lock()
 
     async def show(self, socket: WebSocket, guest: RunningGuest, port: str) -> str:
-        """Connect a client to a port until one side ends. Returns the reason (empty if the client closed).
+        """Relay data between a client and a guest's serial port until either side disconnects.
 
-        Raises ``KvorumError`` if the client violates the protocol.
+        Returns why the console ended, or an empty string if the client disconnected. Raises ``KvorumError``
+        if the client violates the protocol.
         """
         path = self._manager.starter.files.path(guest.vmid, port)
         async with self._joined(path, socket, guest.vmid, port) as line:
@@ -84,7 +85,7 @@ class SerialPorts:
             await until_first(typing, ending)
             if line.ended.is_set():
                 return await why_ended(self._manager, guest)
-            typing.result()  # raises the error that ended it
+            typing.result()  # re-raises the error of the input task, if any
             return ""
 
     @contextlib.asynccontextmanager

@@ -30,16 +30,16 @@ COME_TIMEOUT_S = 40.0
 """How long a session waits for its client."""
 MAX_SESSIONS, MAX_CHANNELS = 100, 64
 MAX_ASKING = 16
-"""The maximum number of a session's unauthenticated channels. Anyone with the ticket can open these."""
+"""The limit on unauthenticated channels per session. Anyone with the ticket can open such a channel."""
 
 
 @dataclass(eq=False, slots=True)
 class SpiceSession:
-    """One session, from the creation of its file to the end of its last channel."""
+    """A SPICE session. It lasts from the creation of its connection file until its last channel closes."""
 
     vmid: int
     identity: Identity
-    """The user of the session. The permission is checked again for each channel."""
+    """The session's user, whose ``VM.Console`` privilege is checked again for each new channel."""
     id: str = field(default_factory=lambda: secrets.token_hex(8))
     password: str = field(default_factory=spice_link.new_password, repr=False)
     came: asyncio.Event = field(default_factory=asyncio.Event)
@@ -54,7 +54,7 @@ class SpiceSession:
 
     @contextlib.contextmanager
     def asks(self) -> Iterator[None]:
-        """Count a client that has not sent the password yet. Raises ``KvorumError`` if there are too many."""
+        """Count a channel as unauthenticated during the block. Raises ``KvorumError`` at ``MAX_ASKING``."""
         if self.asking >= MAX_ASKING:
             raise KvorumError(f"{MAX_ASKING} SPICE channels of this session are being opened; try again")
         self.asking += 1
@@ -65,7 +65,10 @@ class SpiceSession:
 
     @contextlib.contextmanager
     def channel(self, name: str) -> Iterator[None]:
-        """Count a channel after the password was checked. Raises ``KvorumError`` if the session has ended."""
+        """Register an authenticated channel during the block.
+
+        Raises ``KvorumError`` if the session has ended.
+        """
         if self.left.is_set() or self.over.is_set():
             raise KvorumError("this SPICE session has ended; request a new connection file")
         mark = object()
@@ -98,7 +101,10 @@ class SpiceSessions:
         return session
 
     def find(self, id: str, vmid: int) -> SpiceSession:
-        """Returns the session of a ticket. Raises ``KvorumError`` if it does not exist or has ended."""
+        """Returns the session with this id, for a new channel.
+
+        Raises ``KvorumError`` if the guest has no such open session, or if the session has too many channels.
+        """
         session = self._open.get(id)
         if session is None or session.vmid != vmid:
             raise KvorumError("the ticket belongs to no SPICE session; request a new connection file")
@@ -131,9 +137,10 @@ class SpiceSessions:
 
 
 async def show(socket: WebSocket, manager: GuestManager, guest: RunningGuest, session: SpiceSession) -> str:
-    """Pass the data of one channel until one side ends. Returns the reason (empty if the client closed).
+    """Relay one SPICE channel between a client and QEMU until either side disconnects.
 
-    Raises ``KvorumError`` if the client does not know the password, or if the session is ended.
+    Returns why the channel ended, or an empty string if the client disconnected. Raises ``KvorumError`` if
+    the client's password is wrong, or if the session is ended first.
     """
     if not (await guest.monitor.execute("query-spice")).get("enabled"):
         raise GuestError(f"VM {guest.vmid} runs without SPICE; stop it and start it again")
@@ -159,9 +166,9 @@ async def show(socket: WebSocket, manager: GuestManager, guest: RunningGuest, se
 
 
 async def _came(session: SpiceSession, guest: RunningGuest) -> bool:
-    """Wait for the session's client. Returns false if the guest has ended first.
+    """Wait for the session's client to connect. Returns false if the guest's QEMU exits first.
 
-    Raises ``KvorumError`` if neither happens in time.
+    Raises ``KvorumError`` if neither happens within ``COME_TIMEOUT_S``.
     """
     came = asyncio.create_task(session.came.wait(), name=f"SPICE client of VM {guest.vmid}")
     ended = asyncio.create_task(guest.process.ended.wait(), name=f"end of VM {guest.vmid}")

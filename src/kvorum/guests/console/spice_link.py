@@ -1,10 +1,10 @@
 """Carries out the handshake of a SPICE channel between a client and QEMU.
 
 The protocol is described at spice-space.org ("Spice Protocol", link messages). The client names a channel,
-gets a public key, and sends its password encrypted with it. This daemon checks the session's password. To be
-able to decrypt it, the daemon replaces the public key in QEMU's reply with its own key. QEMU is sent an empty
-password: it needs none, because only this daemon can connect to it. Everything after the handshake is passed
-on unchanged.
+gets a public key, and sends its password encrypted with that key. The daemon, not QEMU, checks the password.
+To be able to decrypt the password, the daemon replaces the public key in QEMU's reply with its own. The
+daemon then sends QEMU an empty password. QEMU needs none, because only the daemon can connect to it.
+Everything after the handshake is passed on unchanged.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ MAGIC = b"REDQ"
 MAJOR, MINOR = 2, 2
 MAX_MESSAGE_BYTES = 4096
 KEY_BITS = 1024
-"""The size that the protocol requires. The connection is also protected by TLS."""
+"""The RSA key size that the SPICE protocol requires. TLS protects the connection in addition."""
 KEY_BYTES = 162
 CIPHER_BYTES = KEY_BITS // 8
 AUTH_SELECTION, AUTH_SPICE = 0, 1
-"""Bits of the common capabilities: the client names its authentication method, and it uses a password."""
+"""The capability bits for "the client selects an authentication method" and "password authentication"."""
 MINI_HEADER = 3
 """The capability bit for short message headers, which are used if both sides set the bit."""
 OK, PERMISSION_DENIED = 0, 7
@@ -50,7 +50,7 @@ class Channel:
     """The channel that a client requests."""
 
     connection: int
-    """The number of the session in QEMU; 0 for a new one."""
+    """The connection id that QEMU has assigned to the SPICE session; 0 to begin a new session."""
     kind: int
     number: int
     selects: bool

@@ -14,7 +14,7 @@ _SIZE = struct.Struct("<I")
 
 
 class Messages:
-    """Finds the ends of messages in a stream, with short headers (``mini``) or long ones."""
+    """Finds message boundaries in a SPICE stream. ``mini`` selects short headers instead of long ones."""
 
     def __init__(self, *, mini: bool) -> None:
         # The size comes after the type. The long header begins with a serial number and ends with a

@@ -23,18 +23,19 @@ SpiceConfig = TypedDict(
         "toggle-fullscreen": str,
     },
 )
-"""The keys of the file. The API returns the same keys as JSON."""
+"""The settings in a virt-viewer connection file. The API returns the same keys as JSON."""
 
 _SHORT = {"2.5.4.6": "C", "2.5.4.8": "ST", "2.5.4.7": "L", "2.5.4.10": "O", "2.5.4.11": "OU", "2.5.4.3": "CN"}
-"""OpenSSL's names for the attributes of subjects (X.520)."""
+"""Maps the OID of each attribute in a certificate's subject (X.520) to OpenSSL's short name for it."""
 
 
 def spice_config(
     title: str, ticket: str, proxy: str, certificate: str, ca: str, password: str
 ) -> SpiceConfig:
-    """Returns the settings for one session. ``proxy`` is a host, and the certificates are PEM.
+    """Returns the content of the connection file for one SPICE session.
 
-    Raises ``ValueError`` for a certificate that can't be read.
+    ``proxy`` is the name or address of the SPICE proxy. ``certificate`` and ``ca`` are in PEM format. Raises
+    ``ValueError`` if ``certificate`` can't be parsed.
     """
     host = f"[{proxy}]" if ":" in proxy and not proxy.startswith("[") else proxy
     return SpiceConfig(
@@ -56,11 +57,12 @@ def spice_config(
 
 
 def subject(certificate: str) -> str:
-    """Returns a certificate's subject. Its attributes keep their order, because SPICE clients compare it.
+    """Returns the subject of a PEM certificate in the form ``O=…,CN=…``.
 
-    Commas and backslashes in values are escaped with a backslash.
+    The attributes keep the order that they have in the certificate, because SPICE clients also compare the
+    order. Commas and backslashes in values are escaped with a backslash.
     """
-    from cryptography import x509  # here, because pveproxy imports this module but reads no certificates
+    from cryptography import x509  # lazy: pveproxy imports this module but reads no certificates
 
     read = x509.load_pem_x509_certificate(certificate.encode())
     words = []
