@@ -2,9 +2,9 @@
 
 The behaviour is described in QEMU's QMP reference (QEMU 7.2 to 10). First QEMU copies the disk in the
 background. Once the copy is in sync, each write of the guest goes to both volumes before it completes
-(``write-blocking``). From then on both are complete, so the configuration can be changed safely, even if a
-process dies at that moment. QEMU before 8.2 can't change a job's mode, so with those versions each write
-waits for both volumes from the beginning.
+(``write-blocking``). From then on both volumes hold all of the data, so the configuration can be changed
+safely, even if a process dies during the change. QEMU before 8.2 can't change a job's mode, so with those
+versions each write waits for both volumes from the beginning.
 """
 
 from __future__ import annotations
@@ -44,7 +44,8 @@ async def bring_into_step(
 ) -> None:
     """Mirror a disk to a new block node, and wait until every write of the guest goes to both nodes.
 
-    Raises ``GuestError`` if the copy fails, for example without free space. Then call ``let_go`` to clean up.
+    Raises ``GuestError`` if the copy fails, for example because the target storage is full. The caller must
+    then clean up with ``let_go``.
     """
     await monitor.execute("blockdev-add", dict(target))
     job = job_of(key)
@@ -77,7 +78,7 @@ async def bring_into_step(
 
 
 async def complete(monitor: Monitor, key: str) -> None:
-    """Switch the device to the copy, and close the former node. Raises ``GuestError``."""
+    """Complete a disk's mirror job: switch to the copy and close the old node. Raises ``GuestError``."""
     job = job_of(key)
     async with monitor.listen("BLOCK_JOB_COMPLETED", "BLOCK_JOB_ERROR") as events:
         await monitor.execute("block-job-complete", {"device": job})
@@ -88,17 +89,17 @@ async def complete(monitor: Monitor, key: str) -> None:
 
 
 async def let_go(monitor: Monitor, key: str) -> None:
-    """Cancel a move: the guest stays on its present volume, and the copy is closed. Can be repeated."""
+    """Cancel a disk's move and close the copy. The guest keeps its current volume. Safe to call again."""
     if key in await jobs(monitor):
         await let_go_job(monitor, key)
     await close_others(monitor, key)
 
 
 async def let_go_job(monitor: Monitor, key: str) -> None:
-    """Cancel the block job. The copy's node stays open.
+    """Cancel a disk's mirror job, but leave the copy's block node open.
 
-    Closes the copy's network connection first: if a write waits for a storage that is gone, the cancellation
-    would block QEMU. Raises ``QmpLate`` if the job continues.
+    The copy's network connection is closed first. Otherwise the cancellation would block QEMU if a write is
+    waiting for an unreachable storage. Raises ``QmpLate`` if the job does not end in time.
     """
     async with monitor.listen("BLOCK_JOB_COMPLETED", "BLOCK_JOB_CANCELLED") as events:
         file, present = await block_nodes.current_file(monitor, key), await block_nodes.present(monitor)
@@ -114,7 +115,7 @@ async def let_go_job(monitor: Monitor, key: str) -> None:
 
 
 async def close_others(monitor: Monitor, key: str) -> None:
-    """Close the nodes of a disk that its device does not use."""
+    """Close all block nodes of a disk except the one that the guest's device uses."""
     on = await block_nodes.current(monitor, key)
     for name in block_nodes.names(key):
         if name != on and name in await block_nodes.present(monitor):
@@ -149,7 +150,7 @@ async def _in_step(monitor: Monitor, key: str) -> bool:
 
 
 def _check(name: str, data: Mapping[str, Any], job: str) -> None:
-    """Raise ``GuestError`` if an event says that the copy has ended."""
+    """Raise ``GuestError`` if a QMP event shows that the mirror job has ended prematurely."""
     if data.get("device") == job and name in ("BLOCK_JOB_COMPLETED", "BLOCK_JOB_CANCELLED"):
         raise GuestError(
             f"{job.removeprefix('move-')}: the copy was interrupted: {data.get('error', 'I/O error')}"

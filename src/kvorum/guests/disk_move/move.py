@@ -2,8 +2,8 @@
 
 First the move is checked. Then the new volume is recorded and created, and the data is copied: by QEMU if the
 guest is running, else by qemu-img. One write to the store then changes the configuration, and QEMU switches
-to the new volume. The write alone decides which of the two volumes the guest uses, even if the daemon is
-killed and the next one has to clean up.
+to the new volume. That write is the commit point: if the daemon is killed, the next daemon keeps whichever of
+the two volumes the configuration names.
 """
 
 from __future__ import annotations
@@ -90,7 +90,11 @@ class Mover:
         log.line(f"{key} is now '{new}'" + (f"; '{old}' is now unused" if not options.delete else ""))
 
     def _format(self, options: DiskMoveOptions, present: str) -> str:
-        """Returns the requested format, or else the present one if the storage supports it."""
+        """Returns the new volume's format.
+
+        That is the requested format if there is one, else ``present`` if the target storage supports it, else
+        the first format of that storage.
+        """
         formats = self._storages.get(options.storage).capabilities.formats
         if not formats:
             raise GuestError(f"storage '{options.storage}' can't keep disks; choose another storage")
@@ -105,7 +109,7 @@ class Mover:
         options: DiskMoveOptions,
         log: TaskLog,
     ) -> None:
-        """Copy a volume that no QEMU uses, with qemu-img, into a new volume that contains only zeroes."""
+        """Copy a volume with qemu-img. No QEMU may be using ``old``, and ``new`` must contain only zeroes."""
         arguments = ("-n", "--target-is-zero", "-O", target.format(new), str(target.path(new)))
         size = await source.size(old)
         seen = seen_bytes(options.key, size)
@@ -128,7 +132,10 @@ class Mover:
         options: DiskMoveOptions,
         log: TaskLog,
     ) -> None:
-        """Copy the disk with QEMU while the guest runs. After the commit, the move is always completed."""
+        """Mirror a running guest's disk, commit the new configuration, and switch QEMU to the copy.
+
+        Once the commit has begun, cancelling the task no longer interrupts the move.
+        """
         await mirror_to(
             self._manager.starter, guest, options.key, after.disks[options.key], log, options.rate_kib_s
         )
@@ -164,7 +171,7 @@ async def mirror_to(
 
 
 def named(node: dict[str, object], name: str) -> dict[str, object]:
-    """Rename a disk's block node and the node of its file. Zeroes become holes."""
+    """Returns a disk's blockdev options with new node names, and with discard on so zeroes become holes."""
     file = node["file"]
     assert isinstance(file, dict)
     below = {**file, "node-name": name.replace("drive-", "file-", 1), "discard": "unmap"}

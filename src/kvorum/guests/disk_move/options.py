@@ -13,7 +13,7 @@ from kvorum.guests.volumes.references import replaced
 
 @dataclass(frozen=True, slots=True)
 class DiskMoveOptions:
-    """The move of one disk to another storage or into another format."""
+    """The options for moving a disk to another storage or converting it to another format."""
 
     vmid: int
     key: str
@@ -74,7 +74,7 @@ def check(config: GuestConfig, options: DiskMoveOptions, present_format: str, fo
 
 
 def moved(config: GuestConfig, options: DiskMoveOptions, volume: VolumeId, size_bytes: int) -> GuestConfig:
-    """Replace the old volume by the new one, also in pending changes.
+    """Returns the configuration with the disk's old volume replaced by ``volume``, in pending changes too.
 
     The old volume becomes ``unused``, unless it is to be deleted or does not belong to the guest.
     """

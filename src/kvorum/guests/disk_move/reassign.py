@@ -27,7 +27,7 @@ MAX_DISKS = 10_000
 
 @dataclass(frozen=True, slots=True)
 class Reassignment:
-    """The reassignment of one disk to another guest."""
+    """A request to reassign one disk to another guest."""
 
     vmid: int
     key: str
@@ -41,7 +41,7 @@ class Reassignment:
 def reassigned(
     source: GuestConfig, target: GuestConfig, move: Reassignment, volume: VolumeId
 ) -> tuple[str, str]:
-    """Returns the new texts of both configurations. ``volume`` is the disk's new name."""
+    """Returns the new configuration texts of the source and the target. ``volume`` is the disk's new id."""
     disk = disk_of(source, move.key)
     size = {"size": disk.options["size"]} if "size" in disk.options else {}
     kept = {k: v for k, v in disk.options.items() if k != "size"} | size
@@ -132,7 +132,7 @@ class Reassigner:
         )
 
     async def _free_name(self, kind: StorageKind, volume: VolumeId, vmid: int) -> VolumeId:
-        """Returns the first free name for the volume with the other guest's id."""
+        """Returns the first free volume id of the form ``vm-VMID-disk-N`` for the target guest ``vmid``."""
         await kind.activate()
         for number in range(MAX_DISKS):
             new = kind.handed_to(volume, vmid, f"disk-{number}")

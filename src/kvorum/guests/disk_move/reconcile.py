@@ -1,7 +1,7 @@
 """Makes QEMU and the configuration agree on a guest's disks after an interrupted move.
 
-The configuration decides: if it names the copy, QEMU switches to the copy, and otherwise the copy is given
-up. If QEMU can't switch, the configuration is changed back to the volume that the guest writes to.
+The configuration decides: if it names the copy, QEMU switches to the copy, and otherwise the move is
+cancelled. If QEMU can't switch, the configuration is changed back to the volume that the guest writes to.
 """
 
 from __future__ import annotations
@@ -25,16 +25,18 @@ ENDING_S = 5.0
 
 
 class DiskReconciler:
-    """Reconciles the disks of this node's running guests."""
+    """Makes each running guest's QEMU and configuration use the same volumes after an interrupted move."""
 
     def __init__(self, manager: GuestManager, storages: Storages) -> None:
         self._manager = manager
         self._storages = storages
 
     async def restore(self, vmid: int, noted: Sequence[VolumeId]) -> None:
-        """Complete or cancel every interrupted move of a guest's disks. The caller holds the guest.
+        """Complete or cancel every interrupted move of a guest's disks.
 
-        Raises ``KvorumError`` if this fails. Then no volume in ``noted`` may be removed yet.
+        The caller must hold ``GuestManager.exclusive`` for the guest. ``noted`` contains the volumes that the
+        interrupted operation recorded. If this raises ``KvorumError``, the caller must not remove any of them
+        yet.
         """
         guest = self._manager.running(vmid)
         if guest is None or guest.record.incoming:
@@ -69,7 +71,7 @@ class DiskReconciler:
         guest.config = self._manager.registry.config(guest.vmid)
 
     async def _go_back(self, guest: RunningGuest, key: str, has: str, noted: Sequence[VolumeId]) -> None:
-        """Change the configuration to the volume that the guest writes to."""
+        """Point the drive ``key`` in the configuration to the volume that QEMU uses. ``has`` is its path."""
         config = self._manager.registry.config(guest.vmid)
         kept = [disk.volume for disk in config.unused.values()]
         for volume in (*noted, *kept):
@@ -85,7 +87,7 @@ class DiskReconciler:
 
 
 def on(config: GuestConfig, key: str, volume: VolumeId) -> GuestConfig:
-    """Put a disk on another volume, which may have been unused."""
+    """Returns the configuration with the drive ``key`` on ``volume``. Drops the volume's ``unused`` entry."""
     old = config.disks[key]
     unused = frozenset(k for k, each in config.unused.items() if each.file == str(volume))
     assert old.volume is not None, "only disks with a volume are moved"

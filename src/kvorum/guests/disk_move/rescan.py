@@ -23,7 +23,10 @@ _VOLUME = re.compile(r"([A-Za-z][\w.-]*:)(?=([\w./-]+))")
 
 
 def rescanned(config: GuestConfig, volumes: Iterable[Volume]) -> tuple[GuestConfig, list[str]]:
-    """Returns the corrected configuration, and a line for each change. Pure."""
+    """Corrects a guest's disk sizes, and adds its unreferenced volumes as ``unused``. Pure.
+
+    Returns the new configuration, and a log line for each change.
+    """
     found = {volume.volid: volume for volume in volumes if volume.content == "images"}
     lines = []
     for each in named(config):
@@ -48,13 +51,18 @@ def rescanned(config: GuestConfig, volumes: Iterable[Volume]) -> tuple[GuestConf
 def names_in(text: str) -> frozenset[str]:
     """Returns all volume ids in the text of configurations, wherever they occur.
 
-    One pass finds all volumes, because the configurations of thousands of guests add up to megabytes.
+    The text is scanned only once, not once per volume, because the configurations of thousands of guests add
+    up to megabytes.
     """
     return frozenset(match[1] + match[2] for match in _VOLUME.finditer(text))
 
 
 def once(volumes: Iterable[tuple[Volume, Path]], names: Container[str]) -> list[Volume]:
-    """Remove the duplicates of storages that share a directory. Prefers the ids in ``names``. Pure."""
+    """Returns one volume for each path. Pure.
+
+    Storages that share a directory list the same file under different volume ids. Among such duplicates, an
+    id that is in ``names`` is preferred.
+    """
     by_path: dict[Path, Volume] = {}
     for volume, path in volumes:
         if path not in by_path or (volume.volid in names and by_path[path].volid not in names):
@@ -65,10 +73,10 @@ def once(volumes: Iterable[tuple[Volume, Path]], names: Container[str]) -> list[
 async def all_volumes(
     storages: Storages, store: Store, passed_over: Callable[[str], None], vmid: int | None = None
 ) -> list[Volume]:
-    """Returns the images on all storages of this node, for one guest or for all, each once.
+    """Returns the disk images on all storages of this node, or only those of the guest ``vmid``.
 
-    Leaves out the copies that replication jobs keep. Skips storages that do not answer, and calls
-    ``passed_over`` with the reason.
+    Lists each image once. Leaves out the copies that replication jobs keep. Skips storages that do not
+    answer, and calls ``passed_over`` with the reason.
     """
     found: list[tuple[Volume, Path]] = []
     for entry in storages.config().entries:
