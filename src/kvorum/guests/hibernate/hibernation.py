@@ -2,7 +2,8 @@
 
 Both operations end with one write to the store. That write decides whether the saved memory or the running
 QEMU is the guest's valid state (see ``state``). The guest stays paused from before the write until the result
-is known. So the guest never runs on while a later start could still resume the saved memory.
+is known. This ensures that the guest never changes its disks while a later start could still resume it from
+the saved memory.
 """
 
 from __future__ import annotations
@@ -56,7 +57,7 @@ class Hibernator(Settler):
     ) -> None:
         """Save a guest's memory to a volume and end its QEMU. The next start resumes it.
 
-        Raises ``KvorumError``; then the guest continues to run, and nothing is left behind.
+        If this fails, it raises ``KvorumError``. The guest then continues to run, and nothing is left behind.
         """
         async with (
             self._manager.exclusive(vmid, "suspend to disk"),
@@ -80,7 +81,10 @@ class Hibernator(Settler):
     async def _save(
         self, guest: RunningGuest, config: GuestConfig, storage: str, under_way: VolumeOperation, log: TaskLog
     ) -> dict[str, str]:
-        """Save the guest's memory durably in a new volume. The guest is paused afterwards."""
+        """Save the guest's memory durably in a new volume, and leave the guest paused.
+
+        Returns the settings that are needed to resume: ``vmstate``, ``runningmachine`` and ``runningcpu``.
+        """
         name = time.strftime("suspend-%Y-%m-%d")
         volume, path = await make_state(
             self._manager, self._storages, config, name, under_way.reserving, log, storage
@@ -96,8 +100,8 @@ class Hibernator(Settler):
     async def wake(self, config: GuestConfig, say: Say) -> None:
         """Start QEMU with the saved memory, resume the guest, and remove the volume.
 
-        The caller holds the guest (``GuestManager.exclusive``). Raises ``KvorumError``; then the guest is
-        still hibernated.
+        The caller must hold ``GuestManager.exclusive`` for the guest. If this fails, it raises
+        ``KvorumError``, and the guest stays hibernated.
         """
         vmid = config.vmid
         volume = state.need_memory(config)
@@ -128,7 +132,10 @@ class Hibernator(Settler):
         await hooks.run_gently(self._storages, after, Phase.POST_START, say)
 
     async def forget(self, vmid: int, who: str) -> None:
-        """Discard the saved memory, so that the guest boots at its next start. The caller holds the guest."""
+        """Discard a guest's saved memory, so that the guest boots at its next start.
+
+        The caller must hold ``GuestManager.exclusive`` for the guest.
+        """
         config = self._registry.config(vmid)
         volume = state.memory(config)
         own = [] if volume is None else [volume]
@@ -161,7 +168,7 @@ class Hibernator(Settler):
     async def _settle(self, vmid: int, log: TaskLog, *, decided: bool = False) -> None:
         """Complete or undo one guest's hibernation. If it fails, logs a warning and retries later.
 
-        ``decided`` says that the store has acknowledged the last write.
+        Set ``decided`` if the store has already acknowledged the operation's last write to the configuration.
         """
         try:
             if not decided:

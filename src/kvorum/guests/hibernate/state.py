@@ -23,7 +23,7 @@ _SAVED = "postmigrate"
 
 
 class Left(Enum):
-    """How to clean up after a guest's hibernation."""
+    """The clean-up action that a guest needs after a hibernation has completed or was interrupted."""
 
     NOTHING = auto()
     END = auto()
@@ -31,16 +31,17 @@ class Left(Enum):
     FORGET = auto()
     """The guest runs although it is recorded as hibernated. Discard its outdated saved memory."""
     GIVE_UP = auto()
-    """The memory was not saved completely. Resume the guest. If QEMU is gone, it stays off."""
+    """The memory was not saved completely. Resume the guest. If its QEMU is gone, the guest stays off."""
     GO_ON = auto()
     """An interrupted operation has left the guest paused. Resume it."""
 
 
 def left(lock: str | None, status: str | None, standing: bool) -> Left:
-    """Decide how to clean up. ``status`` is QEMU's run state, or ``None`` if the guest has no QEMU.
+    """Decide which clean-up a guest needs after a hibernation.
 
-    ``standing`` is ``RunRecord.standing``. Call this only when it is known whether the last write has
-    succeeded.
+    ``status`` is QEMU's run state, or ``None`` if the guest has no QEMU. ``standing`` tells whether an
+    operation has paused the guest temporarily (``RunRecord.standing``). Call this only once it is known
+    whether the last write to the guest's configuration has succeeded.
     """
     if lock == SUSPENDED:
         if status is None:
@@ -52,7 +53,7 @@ def left(lock: str | None, status: str | None, standing: bool) -> Left:
 
 
 def undecided(lock: str | None, status: str) -> bool:
-    """Returns whether a guest must stay paused until the store shows how its hibernation has ended."""
+    """Returns whether a guest must stay paused, because its hibernation may have been committed."""
     return lock == SUSPENDED or (lock == SUSPENDING and status == _SAVED)
 
 
