@@ -54,7 +54,7 @@ class Removal:
         async with self._manager.exclusive(vmid, "destroy"):
             config = await self.check(vmid, skiplock=skiplock)
             others = await self._unreferenced(config, log) if unreferenced else []
-            # The guest is complete until its configuration is removed. After that, its volumes are removed.
+            # Remove the configuration first and the volumes afterwards, so that no guest lacks its disks.
             async with self._unfinished.operation(vmid, "destroy", volumes=own_volumes(config), log=log):
                 await self._manager.registry.destroy(vmid, who)
             async with self._unfinished.operation(vmid, "destroy", volumes=others, log=log):

@@ -1,4 +1,8 @@
-"""Lets one operation at a time hold a guest. Others wait up to ``BUSY_WAIT_S``, and then get an error."""
+"""Serializes the operations on each guest.
+
+An operation "holds" a guest while it has the guest's mutex. Other operations wait up to ``BUSY_WAIT_S``, and
+then fail with an error.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +17,7 @@ BUSY_WAIT_S = 10.0
 
 
 class Holds:
-    """The operations that hold guests of this node now."""
+    """The mutex of each guest on this node, and the purpose of the operation that holds it."""
 
     def __init__(self) -> None:
         self._locks: dict[int, asyncio.Lock] = {}
@@ -23,7 +27,7 @@ class Holds:
 
     @contextlib.asynccontextmanager
     async def exclusive(self, vmid: int, purpose: str) -> AsyncIterator[None]:
-        """Hold a guest for one operation. Raises ``GuestLocked`` if another one holds it for too long."""
+        """Acquire a guest's mutex for one operation. Raises ``GuestLocked`` after waiting ``BUSY_WAIT_S``."""
         lock = self._locks.setdefault(vmid, asyncio.Lock())
         try:
             async with asyncio.timeout(BUSY_WAIT_S):
@@ -43,12 +47,12 @@ class Holds:
             lock.release()
 
     def purpose(self, vmid: int) -> str:
-        """Returns the purpose of the operation that holds a guest; empty if there is none."""
+        """Returns the purpose of the operation that has a guest's mutex, such as ``start``; empty if none."""
         return self._holders.get(vmid, "")
 
 
 def locked(vmid: int, lock: str) -> str:
-    """Returns the message for a guest whose configuration has a lock."""
+    """Returns the error message for an operation that is refused because the guest's ``lock`` is set."""
     if lock == SUSPENDED:
         return f"VM is locked ({lock}): its memory is saved on disk; run 'qm start {vmid}' to resume it"
     return (

@@ -35,7 +35,7 @@ class Phase(Enum):
 
 
 async def run(storages: Storages, config: GuestConfig, phase: Phase, say: Say) -> None:
-    """Run the guest's script, if it has one. Raises ``GuestError`` if it is missing or fails."""
+    """Run the guest's hook script, if one is configured. Raises ``GuestError`` if it is missing or fails."""
     if "hookscript" not in config.settings:
         return
     volume = VolumeId.parse(config.settings["hookscript"])

@@ -1,9 +1,9 @@
 """Starts guests when their host boots, and shuts them down with it, for ``pve-guests.service``.
 
-The start waits for quorum, because only then is it known which guests belong to this node. The start is a
-task that survives a restart of the daemon: a marker file in /run, which a reboot clears, makes the next
-daemon continue. The shutdown changes no configuration and needs no quorum. It cancels a start that is still
-under way.
+The start waits for quorum, because only then is it known which guests belong to this node. While the start
+task runs, a marker file exists in /run. If the daemon is restarted, the new daemon finds the marker and
+continues the start. A reboot removes the marker. The shutdown changes no configuration and needs no quorum.
+It cancels a start that is still under way.
 """
 
 from __future__ import annotations
@@ -50,24 +50,24 @@ class HostGuests:
         self._tasks = tasks
         self._mark = mark
         self.settle = settle
-        """Cleans up after operations that a power failure interrupted: their locks would prevent starts."""
+        """The callback that cleans up operations interrupted by a power failure, whose locks block starts."""
         self._ha = ha
         self._coming_up = ""
         """The UPID of the task that starts the guests, while it runs."""
         self._leaving = False
 
     def resume(self) -> None:
-        """Continue a start that an earlier daemon has not finished."""
+        """Continue to start the ``onboot`` guests if an earlier daemon did not finish starting them."""
         if self._mark.exists():
             log.info("continuing to start the guests that start at boot")
             self.come_up()
 
     def leave(self) -> None:
-        """Prepare for the end of the daemon: keep the marker, so that the next daemon continues."""
+        """Note that the daemon is exiting, so that an unfinished start leaves its marker file in place."""
         self._leaving = True
 
     def come_up(self) -> str:
-        """Start the task that starts all guests with ``onboot``, unless it runs already. Returns its UPID."""
+        """Launch the task that starts all ``onboot`` guests, unless it already runs. Returns its UPID."""
         if not self._coming_up:
             self._mark.parent.mkdir(parents=True, exist_ok=True)
             self._mark.touch()
@@ -98,7 +98,7 @@ class HostGuests:
                 self._mark.unlink(missing_ok=True)
 
     async def _delay(self, said: TaskLog) -> None:
-        """Wait as long as the node's options say, and then for quorum if it was lost meanwhile."""
+        """Wait for the node's ``startall-onboot-delay``, and then for quorum if it was lost meanwhile."""
         store = self._manager.store
         file = store.read(f"nodes/{store.node}/config")
         text = OptionsFile.parse(file.text if file else "").values.get(DELAY) or "0"

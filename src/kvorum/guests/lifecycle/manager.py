@@ -2,9 +2,9 @@
 
 ``qemu.starter`` starts the QEMU of a guest, and ``status.records`` has the rows for the API.
 
-Only one operation at a time may hold a guest. Another one waits for up to ten seconds, and is then refused
-with an error that names the first. QEMU continues to run if the daemon dies. The next daemon attaches to
-every guest by its record.
+Only one operation at a time may hold a guest's mutex (``exclusive``). A second operation waits for up to ten
+seconds, and is then refused with an error that names the first. QEMU continues to run if the daemon dies. The
+next daemon attaches to every running QEMU, using the ``RunRecord`` that was saved for it.
 
 A guest is running as long as its QEMU process exists. The manager can show and stop such a guest even if its
 configuration is missing or QEMU does not answer.
@@ -70,7 +70,7 @@ class GuestManager:
         self._tell_crash = callback
 
     def on_adopt(self, callback: Callable[[RunningGuest], None]) -> None:
-        """Set the callback that gets each adopted guest."""
+        """Set the callback that is called with each guest whose QEMU the manager begins to manage."""
         self._follow = callback
 
     def on_hold(self, callback: Callable[[int, str], Awaitable[None]]) -> None:
@@ -134,15 +134,15 @@ class GuestManager:
         return self._records.all()
 
     def rows(self) -> list[tuple[int, bytes]]:
-        """Returns each guest's id and its row for the API as JSON. Encodes only changed rows."""
+        """Returns each guest's id and its JSON-encoded row for the API. Unchanged rows come from a cache."""
         return self._records.rows()
 
     def exclusive(self, vmid: int, purpose: str) -> contextlib.AbstractAsyncContextManager[None]:
-        """Hold a guest for one operation. Raises ``GuestLocked`` if another one holds it for too long."""
+        """Acquire a guest's mutex for one operation. Raises ``GuestLocked`` if it stays busy for 10 s."""
         return self._holds.exclusive(vmid, purpose)
 
     def held(self, vmid: int) -> bool:
-        """Returns whether an operation holds a guest now."""
+        """Returns whether an operation currently holds the guest's mutex (see ``exclusive``)."""
         return bool(self._holds.purpose(vmid))
 
     def check_unlocked(self, config: GuestConfig, skip: bool = False) -> None:
@@ -151,7 +151,11 @@ class GuestManager:
             raise GuestLocked(locked(config.vmid, config.lock))
 
     def check_lock(self, vmid: int, skip: bool = False) -> None:
-        """Like ``check_unlocked``, but by id. Works on a broken configuration; a missing one has no lock."""
+        """Raise ``GuestLocked`` if the guest's configuration has a lock, unless ``skip`` is set.
+
+        Unlike ``check_unlocked``, this takes the guest's id and works even if the configuration is broken. A
+        guest without a configuration counts as unlocked.
+        """
         if not skip and (lock := self.registry.lock(vmid)):
             raise GuestLocked(locked(vmid, lock))
 
@@ -186,7 +190,7 @@ class GuestManager:
             raise NoQuorum(f"{error}; {way}") from None
 
     def check_quorum(self) -> None:
-        """Raise ``NoQuorum`` if the cluster has no quorum, so that nothing may be changed."""
+        """Raise ``NoQuorum`` if the cluster has no quorum. Without quorum, nothing may be changed."""
         membership = self.store.membership
         if not membership.quorate:
             raise NoQuorum(f"cluster not ready - no quorum? {membership.reason}".strip())
@@ -233,8 +237,8 @@ class GuestManager:
             await hooks.run_gently(self.starter.storages, config, Phase.POST_START, say)
 
     async def _check_still_here(self, vmid: int) -> None:
-        """Raise ``KvorumError`` unless the guest's configuration is still on this node, with quorum."""
-        await self.store.transact((), who="root@pam")  # acknowledged after every earlier change
+        """Raise ``KvorumError`` unless this node still has quorum and still has the guest's configuration."""
+        await self.store.transact((), who="root@pam")  # waits until all earlier changes are visible
         if not self.registry.exists(vmid):
             raise GuestError(f"VM {vmid}: its configuration was moved or removed while it was being started")
 
@@ -262,11 +266,11 @@ class GuestManager:
         self, vmid: int, *, timeout: float | None = None, force: bool = False, skiplock: bool = False,
         host_goes: bool = False, without_quorum: bool = False, say: Say = lambda text: None,
     ) -> None:  # fmt: skip
-        """Ask the guest to shut down, and wait for it. With ``force``, end it after the timeout.
+        """Ask the guest to shut down, and wait until it is off. With ``force``, stop QEMU after the timeout.
 
-        ``host_goes`` is for a shutdown of the host, which ends the guest in any case. Both ``host_goes`` and
-        ``without_quorum`` skip the checks for quorum and for the guest's lock. Raises ``GuestError`` if the
-        guest is still running in the end.
+        Set ``host_goes`` if the host is shutting down, which would end the guest anyway. Both ``host_goes``
+        and ``without_quorum`` skip the checks for quorum and for the guest's lock. Raises ``GuestError`` if
+        the guest is still running in the end.
         """
         async with self.exclusive(vmid, "shutdown"):
             if not (host_goes or without_quorum):
@@ -317,7 +321,7 @@ class GuestManager:
             self.tell()
 
     def adopt(self, guest: RunningGuest) -> None:
-        """Manage a guest's QEMU from now on."""
+        """Register a guest's running QEMU with the manager, and watch for its exit."""
         assert guest.vmid not in self._running, f"VM {guest.vmid} adopted twice"
         self._running[guest.vmid] = guest
         self._watchers[guest.vmid] = asyncio.create_task(self._watch(guest), name=f"watch {guest.vmid}")
@@ -345,9 +349,10 @@ class GuestManager:
         return guest
 
     async def end_unless_begun(self, guest: RunningGuest) -> bool:
-        """End a QEMU whose guest never ran, because the daemon died during the start. Returns whether it did.
+        """Stop a guest's QEMU if an earlier daemon died while starting it, before the guest ever ran.
 
-        QEMU must already have answered, so that ``guest.status`` is valid.
+        Returns whether QEMU was stopped. Call this only after QEMU has answered, so that ``guest.status`` is
+        valid.
         """
         frozen = guest.config.flag("freeze")
         if guest.record.incoming or not (
@@ -380,17 +385,17 @@ class GuestManager:
         return self._holds.purpose(vmid).startswith("migrate to ")
 
     async def end(self, vmid: int, reason: str) -> None:
-        """End a guest at once. Does nothing if it is off. The caller holds the guest (``exclusive``)."""
+        """Stop a guest's QEMU at once, if it is running. The caller must hold ``exclusive`` for the guest."""
         if guest := self._running.get(vmid):
             await guest.stop(reason)
             await self._gone(vmid)
 
     def tell(self) -> None:
-        """Publish the records now, because a guest has started or ended."""
+        """Publish the guests' status records right away, because a guest's state has changed."""
         self._publisher.tell()
 
     def on_change(self, callback: Callable[[], None]) -> None:
-        """Add a callback that runs whenever a guest has started or ended on this node."""
+        """Add a callback that runs whenever a guest on this node has started, ended, paused or resumed."""
         self._publisher.on_change.append(callback)
 
     def _config_for_attach(self, vmid: int) -> GuestConfig:
@@ -401,7 +406,7 @@ class GuestManager:
         return GuestConfig.parse(vmid, "")
 
     async def _watch(self, guest: RunningGuest) -> None:
-        """Wait for the end of QEMU, log whether it was expected, and clean up."""
+        """Wait until a guest's QEMU exits, log the reason or the crash, and clean up."""
         await guest.process.ended.wait()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(5.0):

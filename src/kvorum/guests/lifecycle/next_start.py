@@ -1,6 +1,6 @@
 """Applies what waits for a guest's next start: pending changes, and new content for its cloud-init drive.
 
-The guest is off, and the caller holds it.
+The guest must be stopped, and the caller must hold ``GuestManager.exclusive`` for it.
 """
 
 from __future__ import annotations
@@ -20,9 +20,10 @@ Say = Callable[[str], None]
 
 
 async def applied(registry: Registry, storages: Storages, config: GuestConfig, say: Say) -> GuestConfig:
-    """Apply the pending changes. Volumes that are to be destroyed become unused first.
+    """Apply and save a guest's pending changes. Returns the new configuration.
 
-    Reports each fault in the configuration through ``say``. If a fault prevents the start, raises
+    A volume that is marked for destruction first becomes ``unused``, and is then removed if nothing else
+    needs it. Reports each fault in the configuration through ``say``. If a fault prevents the start, raises
     ``GuestConfigError`` and writes nothing.
     """
     pending = config.pending
@@ -61,7 +62,10 @@ async def with_cloudinit(registry: Registry, storages: Storages, config: GuestCo
 
 
 async def _free_cloudinit(storages: Storages, before: GuestConfig, after: GuestConfig, say: Say) -> None:
-    """Remove the volumes of cloud-init drives that are gone. Their content can be generated again."""
+    """Remove the volumes of the cloud-init drives that are in ``before`` but not in ``after``.
+
+    Such volumes need not be kept, because their content can be generated again.
+    """
     kept = {disk.file for disk in after.disks.values()}
     for key, disk in before.disks.items():
         volume = owned(before.vmid, disk) if is_cloudinit(disk) and disk.file not in kept else None

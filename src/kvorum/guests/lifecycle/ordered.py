@@ -52,9 +52,9 @@ async def shut_down_in_order(
 ) -> None:
     """Shut down guests in reverse start order, each with a time limit of ``down`` or else ``timeout_s``.
 
-    ``force`` stops a guest that is still running after its time limit. ``host_goes`` is for a shutdown of the
-    host: locks and missing quorum are ignored, and if another operation holds a guest, the shutdown is
-    retried until the same time limit.
+    ``force`` stops a guest that is still running after its time limit. Set ``host_goes`` if the host is
+    shutting down. Locks and missing quorum are then ignored, and the shutdown of a guest that is busy with
+    another operation is retried until the guest's time limit has passed.
     """
 
     async def one(vmid: int, log: TaskLog) -> None:
@@ -87,7 +87,7 @@ async def walk_groups(steps: Sequence[Group], workers: int, one: One, log: TaskL
 
 
 async def walk(vmids: Sequence[int], workers: int, one: One, log: TaskLog) -> None:
-    """Run ``one`` for each guest, ``workers`` at a time. Errors become warnings."""
+    """Call ``one`` for each guest, at most ``workers`` in parallel. Logs a ``KvorumError`` as a warning."""
     gate, done = asyncio.Semaphore(workers), 0
 
     async def guarded(vmid: int) -> None:

@@ -20,9 +20,9 @@ log = logging.getLogger(__name__)
 
 
 class Publisher:
-    """Publishes the records every ``INTERVAL_S``, and whenever a guest has started or ended.
+    """Publishes the guests' status records every ``INTERVAL_S``, and whenever a guest has started or ended.
 
-    ``tell_crash`` gets the messages about QEMUs without a configuration on this node.
+    ``tell_crash`` is called with a message for each QEMU that runs without a configuration on this node.
     """
 
     def __init__(self, store: Store, records: Records, tell_crash: Callable[[str], None]) -> None:
@@ -34,7 +34,7 @@ class Publisher:
         self.on_change: list[Callable[[], None]] = []
 
     def tell(self) -> None:
-        """Publish now, because a guest has started or ended."""
+        """Trigger an immediate publication, and call the ``on_change`` callbacks."""
         self._changed.set()
         for callback in self.on_change:
             callback()

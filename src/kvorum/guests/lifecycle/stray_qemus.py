@@ -1,7 +1,8 @@
 """Prevents a guest from running twice, by checking which QEMUs the other nodes report.
 
-Each node publishes the guests whose configurations it has (``statistics.KEY``). It also publishes the guests
-that it runs although their configuration is gone or was moved by hand (``KEY``).
+Each node publishes two lists. The one under ``statistics.KEY`` contains the guests whose configurations are
+on the node. The one under ``KEY`` contains the strays: guests that run on the node although their
+configuration was removed or moved by hand.
 """
 
 from __future__ import annotations
@@ -16,27 +17,33 @@ from kvorum.guests.status.statistics import GuestRecord, read_records
 from kvorum.store import Store
 
 KEY = "guests-without-configuration"
-"""The key of a MessagePack list of ``GuestRecord``, like ``statistics.KEY``. Fields may only be added."""
+"""The key under which a node publishes the guests that it runs without their configuration.
+
+The value is a MessagePack list of ``GuestRecord``, as for ``statistics.KEY``. Fields may only be added.
+"""
 STRAY_AFTER_S = 3.0
 NEWS_S = 5.0
-"""The time within which other nodes learn that a guest has ended."""
+"""How long it may take until the other nodes learn that a guest has stopped."""
 _LOOK_S = 0.1
 
 
 def read_strays(store: Store) -> Mapping[str, list[GuestRecord]]:
-    """Returns the guests that run on each node without their configuration. Skips invalid reports."""
+    """Maps each node to the guests that it runs without their configuration. Skips invalid reports."""
     return read_records(store, key=KEY)
 
 
 class StrayNews:
-    """Reports each guest that runs without its configuration, once, after ``STRAY_AFTER_S``."""
+    """Reports a guest once when it has been running without its configuration for ``STRAY_AFTER_S``."""
 
     def __init__(self) -> None:
         self._since: dict[int, float] = {}
-        """The time when each guest was first seen; ``inf`` after it was reported."""
+        """Maps each stray guest's id to the time when it was first seen, or to ``inf`` once reported."""
 
     def of(self, strays: Iterable[GuestRecord]) -> list[str]:
-        """Returns the messages that are due. ``strays`` are all guests without a configuration now."""
+        """Returns an error message for each stray guest that is now due to be reported.
+
+        ``strays`` must list all guests that currently run without a configuration.
+        """
         now, troubles = time.monotonic(), {record.vmid: record.trouble for record in strays}
         self._since = {vmid: self._since.get(vmid, now) for vmid in troubles}
         due = [vmid for vmid, since in self._since.items() if now - since >= STRAY_AFTER_S]
@@ -45,7 +52,7 @@ class StrayNews:
 
 
 class StrayQemus:
-    """Checks the QEMUs that the other online nodes report."""
+    """Finds out from the published status records whether a guest is running on another online node."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
