@@ -243,7 +243,11 @@ async def set_user_password(ctx: Context, p: PasswordParameters) -> Answer:
 
 @contextlib.asynccontextmanager
 async def _opened(ctx: Context, vmid: int, path: str, mode: str) -> AsyncIterator[object]:
-    """Open a file in the guest, and close it afterwards. The agent may report a write error only on close."""
+    """Open a file in the guest for the duration of the block, and yield its handle.
+
+    If the file was written, a failure to close it is raised, because the agent may report a write error only
+    then.
+    """
     handle = await _ask(ctx, vmid, "file-open", {"path": path, "mode": mode})
     written = False
     try:

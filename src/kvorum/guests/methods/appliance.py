@@ -63,7 +63,7 @@ async def import_ovf(ctx: Context, p: OvfParameters) -> Work:
 
 
 def _file(ctx: Context, manifest: str) -> Path:
-    """Returns the path of ``manifest``, which is a volume with content 'import' or already a path."""
+    """Returns the file path for ``manifest``, which is either a path or the id of an ``import`` volume."""
     if manifest.startswith("/") or ":" not in manifest:
         return Path(manifest)
     try:
@@ -74,7 +74,7 @@ def _file(ctx: Context, manifest: str) -> Path:
 
 
 def wanted(machine: Appliance, manifest: Path, storage: str, format: str | None) -> dict[str, str]:
-    """Returns the settings of the new guest, with disks to import from the OVA or the directory."""
+    """Returns the new guest's settings. Its disks are imported from the OVA, or from the OVF's directory."""
     place = manifest if manifest.suffix.lower() == ".ova" else manifest.parent
     settings = {key: str(value) for key, value in machine_settings(machine).items()}
     for disk in machine.disks:

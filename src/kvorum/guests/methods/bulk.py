@@ -43,7 +43,7 @@ def _split_each(value: object) -> object:
 
 
 VmidList = Annotated[tuple[Vmid, ...], BeforeValidator(_split_each)]
-"""Either ``100,101``, or one value for each occurrence of the parameter."""
+"""A parameter that lists guest ids, either separated by commas (``100,101``) or by being repeated."""
 
 
 class SelectedGuests(Parameters):
@@ -227,8 +227,9 @@ class _OfGuest:
 def _chosen(ctx: Context, p: _OfNode, privilege: str) -> list[int]:
     """Returns the selected guests of this node, sorted by id.
 
-    Without the privilege on all guests, the caller must name guests on which it has the privilege. Raises
-    ``PermissionDenied``, ``ParameterError`` for a guest that is not on this node, and ``NoQuorum``.
+    Raises ``PermissionDenied`` unless the caller has ``privilege`` on each guest in ``p.vms``, or on ``/`` if
+    ``p.vms`` is not given. Raises ``ParameterError`` for a guest that is not on this node, and ``NoQuorum``
+    if the cluster has no quorum.
     """
     manager = ctx.service(GuestManager)
     here = sorted(record.vmid for record in manager.records())

@@ -53,7 +53,10 @@ ASK_TIMEOUT_S = 20.0
 WAIT_S = 30.0
 """How long one request waits for a guest's task to end. After that, the request is repeated."""
 MOST_FAILURES = 10
-"""How many requests in a row may fail before a guest's task counts as lost. Its node may be restarting."""
+"""How many status requests in a row may fail before the bulk task gives up on a guest's task.
+
+A few failures are tolerated, because the guest's node may be restarting.
+"""
 AGAIN_S = 2.0
 
 
@@ -288,7 +291,10 @@ def _work(
 
 
 async def _end_of(peers: Peers, node: str, upid: str) -> str:
-    """Returns how a guest's task ended. Raises ``KvorumError`` if its node does not answer for too long."""
+    """Waits for a guest's task to end, and returns its exit status.
+
+    Raises ``KvorumError`` if ``MOST_FAILURES`` requests in a row to the task's node fail.
+    """
     failures = 0
     while True:
         try:
@@ -306,7 +312,12 @@ async def _end_of(peers: Peers, node: str, upid: str) -> str:
 
 
 def _concerned(record: GuestRecord | None, wanted: str) -> bool:
-    """Returns whether the action applies to a guest, based on its node's report; true without a report."""
+    """Returns whether a bulk action for guests with the status ``wanted`` applies to this guest.
+
+    ``record`` is the status that the guest's node has published. The action always applies if there is no
+    record or ``wanted`` is empty. Otherwise templates are left out, and a paused guest also counts as
+    stopped.
+    """
     if record is None or not wanted:
         return True
     stands_still = wanted == "stopped" and record.qmpstatus == "paused"

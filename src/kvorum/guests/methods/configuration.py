@@ -148,7 +148,7 @@ async def _restored(ctx: Context, p: CreateParameters, archive: str) -> Work:
 
 
 def check_place(ctx: Context, vmid: int, pool: str | None) -> None:
-    """Check that the pool exists, and that the caller may create this guest or any guest in the pool."""
+    """Check that ``pool`` exists if given, and that the caller has ``VM.Allocate`` on it or on the guest."""
     in_pool = pool is not None and ctx.allowed(f"/pool/{pool}", "VM.Allocate")
     if not in_pool and not ctx.allowed(f"/vms/{vmid}", "VM.Allocate"):
         raise PermissionDenied(f"Permission check failed (/vms/{vmid}, VM.Allocate)")
@@ -191,7 +191,7 @@ async def update(ctx: Context, p: ConfigParameters) -> None:
     change = _options(ctx, p)
     drives = {key: value for key, value in change.changes.items() if is_disk_key(key)}
     cds = {key: value for key, value in drives.items() if Disk.parse(value).is_cdrom}
-    await check_drives(ctx.service(Storages), cds)  # the change itself checks the disks
+    await check_drives(ctx.service(Storages), cds)  # disks are checked by ``_change``
     await _change(ctx, p, change, lambda text: None)
 
 
@@ -237,7 +237,7 @@ async def destroy(ctx: Context, p: DestroyParameters) -> Work:
 @method("POST", "/kvorum/nodes/{node}/qemu/{vmid}/unlock", permission=RootOnly(), where=Where.NODE,
         protected=True, commands=(Command("qm unlock", "vmid"),))  # fmt: skip
 async def unlock(ctx: Context, p: GuestPath) -> None:
-    """Remove the lock of a VM if no operation holds it. Discards the saved memory of a hibernated VM."""
+    """Remove a VM's lock if no operation is using the VM. Discards the saved memory of a hibernated VM."""
     manager = ctx.service(GuestManager)
     async with manager.exclusive(p.vmid, "unlock"):
         manager.check_quorum()
@@ -275,7 +275,7 @@ async def show_command(ctx: Context, p: ShowCommandParameters) -> list[str | lis
 
 
 def _at(config: GuestConfig, snapshot: str) -> GuestConfig:
-    """Returns the configuration at a snapshot. Raises ``GuestError`` if there is no such snapshot."""
+    """Returns the configuration stored in a snapshot. Raises ``GuestError`` if there is no such snapshot."""
     if snapshot not in config.document.sections:
         raise GuestError(f"snapshot '{snapshot}' does not exist")
     settings = {key: setting.value for key, setting in config.document.settings(snapshot).items()}

@@ -19,7 +19,7 @@ _INCOMING = "/kvorum/nodes/{node}/incoming/{vmid}"
 
 class RequestParameters(GuestPath):
     request: str
-    """A ``Request`` as JSON."""
+    """The migration's ``Request``, encoded as JSON."""
 
 
 class TokenParameters(GuestPath):
@@ -47,7 +47,7 @@ async def incoming_prepare(ctx: Context, p: RequestParameters) -> dict[str, obje
 
 @method("POST", f"{_INCOMING}/resume", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def incoming_resume(ctx: Context, p: TokenParameters) -> None:
-    """Resume the guest after the migration's commit."""
+    """Resume the guest on this node after its migration has been committed."""
     await _incoming(ctx).resume(p.vmid, p.token)
 
 

@@ -158,7 +158,7 @@ async def migrate(ctx: Context, p: MigrateParameters) -> Work:
 
 
 def migration_of(ctx: Context, options: MigrationOptions, log: TaskLog) -> Migration:
-    """Create the object for one migration, with this daemon's services."""
+    """Create the ``Migration`` that carries out ``options``, using this daemon's services."""
     from kvorum.guests.migration.source import Migration, Services  # lazy: pveproxy does not need it
 
     services = Services(

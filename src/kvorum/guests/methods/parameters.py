@@ -29,8 +29,8 @@ Setting = Annotated[str | None, BeforeValidator(_text)]
 def refused(why: str) -> AfterValidator:
     """Returns a validator for an unsupported parameter. It accepts only an empty or false value.
 
-    Clients may send the default. Any other value is refused with the reason ``why``, instead of being ignored
-    silently.
+    This lets clients send the parameter's default value. Any other value is refused with the reason ``why``,
+    instead of being ignored silently.
     """
 
     def check(value: object) -> object:
@@ -83,9 +83,9 @@ def settings_of(parameters: Parameters, own: frozenset[str]) -> dict[str, str]:
 
 
 def emptied(parameters: Parameters, own: frozenset[str]) -> frozenset[str]:
-    """Returns the settings that were given without a value, which deletes them.
+    """Returns the keys of the settings that were given with an empty value, and so are to be deleted.
 
-    Raises ``ParameterError`` for a drive, because only ``delete`` removes drives.
+    Raises ``ParameterError`` for an empty drive value, because drives must be removed with ``delete``.
     """
     keys = frozenset(key for key, value in _given(parameters, own).items() if not value)
     if drives := sorted(key for key in keys if is_disk_key(key) or key == "cdrom"):
@@ -127,8 +127,8 @@ def words(text: str | None) -> list[str]:
 def storage_map(text: str | None) -> Mapping[str, str]:
     """Parse ``targetstorage`` into a map from source storages to target storages.
 
-    ``a:b,c:d`` gives pairs. A single storage is the target for all others, and gets the key ``*``. ``1`` maps
-    each storage to itself. Raises ``ParameterError``.
+    ``a:b,c:d`` gives pairs. A storage name without a colon is the default target, and is returned under the
+    key ``*``. ``1`` maps each storage to itself. Raises ``ParameterError``.
     """
     result: dict[str, str] = {}
     for word in words(text):

@@ -16,7 +16,7 @@ from kvorum.store.options import cluster_option
 
 
 def rate_kib_s(ctx: Context, operation: str, asked: int | None, storages: Iterable[str]) -> int:
-    """Returns the limit for a copy that uses these storages, in KiB/s; 0 for none.
+    """Returns the bandwidth limit for a copy that uses these storages, in KiB/s; 0 for no limit.
 
     If ``storages`` is empty, the cluster's limit applies, and only users who may change the cluster's options
     (``Sys.Modify``) may exceed it. Raises ``StorageError`` for a storage that does not exist.

@@ -43,7 +43,7 @@ BRIDGES = "/sdn/zones/localnetwork"
 
 
 def is_root(ctx: Context) -> bool:
-    """Returns whether root is the caller, without an API token."""
+    """Returns whether the caller is ``root@pam`` itself, rather than another user or an API token."""
     return ctx.identity.user == "root@pam" and ctx.identity.token is None
 
 
@@ -57,7 +57,7 @@ def privileges(key: str, value: str) -> frozenset[str]:
 def check_change(
     ctx: Context, settings: Mapping[str, str], gone: Iterable[str], present: GuestConfig
 ) -> None:
-    """Check that the caller may set ``settings``, and delete or revert ``gone``.
+    """Check that the caller may set ``settings``, and may delete or revert the keys in ``gone``.
 
     Raises ``PermissionDenied``.
     """
@@ -90,7 +90,8 @@ def check_given(ctx: Context, settings: Mapping[str, str], present: GuestConfig 
 def check_cloned(ctx: Context, vmid: int, settings: Mapping[str, str]) -> None:
     """Check that the caller may give a clone these settings of its original. Raises ``PermissionDenied``.
 
-    A hook script is cloned for anybody: root chose it, and it gives the clone no access to the node.
+    Any user may clone a guest that has a hook script, although only root can set one. Root chose the script,
+    and it gives the clone no access to the node.
     """
     paths = {key for key, disk in readable(settings).items() if disk.file.startswith("/")}
     for key, value in sorted(settings.items()):
@@ -105,7 +106,8 @@ def check_cloned(ctx: Context, vmid: int, settings: Mapping[str, str]) -> None:
 def check_cards(ctx: Context, settings: Mapping[str, str], had: Mapping[str, str]) -> None:
     """Check that the caller may use the bridge and VLANs of each new or reconnected network card.
 
-    Raises ``PermissionDenied``.
+    ``had`` contains the guest's previous settings. A card whose bridge and VLANs are unchanged is not
+    checked. Raises ``PermissionDenied``.
     """
     for key, value in sorted(settings.items()):
         if _family(key) == "net" and (key not in had or _place(value) != _place(had[key])):
@@ -117,7 +119,7 @@ def _family(key: str) -> str:
 
 
 def _is_disc(value: str) -> bool:
-    """Returns whether a drive is a CD drive that is empty or has an ISO image, or a cloud-init drive."""
+    """Returns whether a drive is a cloud-init drive, or a CD drive with an ISO image or no volume."""
     try:
         disk = Disk.parse(value)
     except ValueError:
@@ -127,7 +129,7 @@ def _is_disc(value: str) -> bool:
 
 
 def _check_node(ctx: Context, key: str, value: str) -> None:
-    """Raise ``PermissionDenied`` if only root may set or remove a value."""
+    """Raise ``PermissionDenied`` if only root may set or remove this value, and the caller is not root."""
     if is_root(ctx) or not _root_only(key, value):
         return
     raise PermissionDenied(f"only root can change '{key}'" + (f" where it is '{value}'" if value else ""))

@@ -339,8 +339,9 @@ def require_right_to_disk(
 ) -> None:
     """Check that the caller may save a guest's memory to this storage.
 
-    ``flag`` and ``place`` are the names of the parameters for ``to_disk`` and ``storage``. Raises
-    ``PermissionDenied``, and ``ParameterError`` if ``storage`` is given without ``to_disk``.
+    ``flag`` and ``place`` are the names that ``to_disk`` and ``storage`` have in the API, for error messages.
+    Raises ``PermissionDenied`` if a privilege is missing, and ``ParameterError`` if ``storage`` is given
+    without ``to_disk``.
     """
     if not to_disk:
         if storage is not None:

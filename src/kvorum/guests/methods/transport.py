@@ -13,14 +13,14 @@ from kvorum.store.options import cluster_option
 
 
 class Transport(TypedDict):
-    """The part of ``MigrationOptions`` that concerns the transfer."""
+    """The fields of ``MigrationOptions`` that choose the encryption and the network of a migration."""
 
     secure: bool
     network: str
 
 
 def transport(store: Store, type: str | None = None, network: str | None = None) -> Transport:
-    """Returns the requested transport. Missing values default to the cluster's options.
+    """Returns the encryption and the network for a migration. The defaults are the cluster's options.
 
     Raises ``ParameterError`` for an invalid network, and ``GuestError`` for an invalid option of the cluster.
     """
@@ -38,7 +38,10 @@ def transport(store: Store, type: str | None = None, network: str | None = None)
 
 
 def cluster_transport(store: Store, option: str = "migration") -> dict[str, str]:
-    """Returns the cluster's option ``migration`` or ``replication``. Raises ``GuestError`` if invalid."""
+    """Returns the ``type`` and ``network`` in the cluster's option ``migration`` or ``replication``.
+
+    A property that is not set has no key. Raises ``GuestError`` if the option is invalid.
+    """
     try:
         return _options(cluster_option(store, option))
     except ValueError as error:

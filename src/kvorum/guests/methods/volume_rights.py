@@ -1,8 +1,8 @@
 """Checks which files and volumes the caller may use as a guest's drives.
 
 A drive may use a volume of the guest itself, or an ISO image as a CD. A volume of another guest needs a
-privilege on that guest, or ``Datastore.Allocate`` on the storage. Some programs keep volumes under ids that
-no guest has; they need ``Datastore.Allocate``.
+privilege on that guest, or ``Datastore.Allocate`` on the storage. Some programs, such as the Kubernetes CSI
+plugin, name their volumes after ids that no guest has. To use such volumes, they need ``Datastore.Allocate``.
 """
 
 from __future__ import annotations
@@ -86,9 +86,10 @@ def _check_source(ctx: Context, vmid: int, key: str, volume: VolumeId) -> None:
 
 
 def check_volume(ctx: Context, vmid: int, volume: VolumeId, privilege: str) -> None:
-    """Raise ``PermissionDenied`` if the caller lacks the privilege on another guest's volume.
+    """Raise ``PermissionDenied`` if ``volume`` is not the guest's own and the caller may not use it.
 
-    ISO images belong to nobody, so they are always permitted.
+    The caller needs ``privilege`` on the guest that owns the volume, or ``Datastore.Allocate`` on the
+    storage. ISO images belong to nobody, so they are always permitted.
     """
     if content(volume) == "images" and (whose := owner(volume)) != vmid:
         _need_owners(ctx, whose, volume, privilege)
@@ -106,7 +107,11 @@ def check_resized(ctx: Context, config: GuestConfig, key: str) -> None:
 
 
 def check_copied(ctx: Context, config: GuestConfig, settings: Mapping[str, str]) -> None:
-    """Check the drives that a clone copies or shares. Raises ``PermissionDenied`` and ``GuestError``."""
+    """Check that the caller may use the original's volumes for a clone.
+
+    Raises ``PermissionDenied`` if a privilege is missing, and ``GuestError`` for a volume of the wrong
+    content type.
+    """
     for key, disk in readable(settings).items():
         if disk.volume is None or is_cloudinit(disk):
             continue
@@ -116,7 +121,7 @@ def check_copied(ctx: Context, config: GuestConfig, settings: Mapping[str, str])
 
 
 def _need_owners(ctx: Context, whose: int | None, volume: VolumeId, privilege: str) -> None:
-    """Require the privilege on the volume's guest, or the privilege to manage the whole storage."""
+    """Require ``privilege`` on the guest that owns the volume, or ``Datastore.Allocate`` on the storage."""
     storage = f"/storage/{volume.storage}"
     if ctx.allowed(storage, "Datastore.Allocate"):
         return
