@@ -25,19 +25,19 @@ LOCK = "migrate"
 
 
 class Ending(Enum):
-    """What the store says about a guest that is migrating to this node."""
+    """How a migration to this node has ended, judging by the guest's configuration in the store."""
 
     COMMITTED = auto()
     """One transaction has moved the configuration here and removed the lock. Only the source does that."""
     UNLOCKED = auto()
-    """The configuration is here without the lock.
+    """The configuration is on this node and no longer has the lock ``migrate``.
 
     Either the source has committed, or somebody has moved the configuration and then removed the lock.
     """
     MOVED = auto()
     """The configuration is here but still locked, so somebody other than the source has moved it."""
     GIVEN_UP = auto()
-    """The source has given up: it has removed the lock, possibly after a restart of its daemon."""
+    """The source has cancelled the migration and removed the lock, possibly after its daemon restarted."""
     GONE = auto()
     """The configuration is on a third node, or was removed."""
 
@@ -53,8 +53,9 @@ def ending_of(store: Store, vmid: int) -> Ending | None:
 async def decided(store: Store, vmid: int, source: str, *, locked: bool) -> Ending:
     """Wait until the store shows how the migration has ended.
 
-    ``locked`` says that the source had locked the guest before it asked this node. This node's copy of the
-    store may show the lock a moment later.
+    A missing lock normally means that the source has cancelled the migration. But this node's copy of the
+    store may show the lock with a delay. So unless ``locked`` is true, a missing lock counts only after this
+    function has seen the lock.
     """
     there, changed = config_path(source, vmid), asyncio.Event()
     move = _Move(there, config_path(store.node, vmid))
@@ -80,7 +81,7 @@ async def decided(store: Store, vmid: int, source: str, *, locked: bool) -> Endi
 
 
 class _Move:
-    """Tracks which store changes moved a configuration and removed its lock."""
+    """Detects a migration's commit: one store change that both moves a configuration and unlocks it."""
 
     def __init__(self, source: str, target: str) -> None:
         self._source = source
@@ -112,7 +113,7 @@ async def _tell(changes: AsyncIterator[object], changed: asyncio.Event) -> None:
 
 
 async def is_whole(guest: RunningGuest) -> bool:
-    """Returns whether all of the guest's memory has arrived. Waits for the last part."""
+    """Returns whether all of the guest's memory has arrived, after waiting up to ``ARRIVE_S`` for it."""
     async with guest.monitor.listen("MIGRATION") as events:
         try:
             async with asyncio.timeout(ARRIVE_S):
@@ -125,7 +126,10 @@ async def is_whole(guest: RunningGuest) -> bool:
 
 
 async def are_disks_whole(guest: RunningGuest) -> bool:
-    """Returns whether the guest's disks were copied completely. The source sends memory only after that."""
+    """Returns whether the guest's disks were copied completely.
+
+    The source sends memory only after the disks, so this checks whether the memory transfer has begun.
+    """
     try:
         status = (await guest.monitor.execute("query-migrate")).get("status", "none")
     except GuestError:

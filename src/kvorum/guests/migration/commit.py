@@ -1,4 +1,4 @@
-"""Moves a guest's configuration to the target of a migration, and finds out whether this has happened."""
+"""Commits a migration by moving the guest's configuration, and resolves a commit with an unknown result."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ async def move_configuration(
 ) -> None:
     """Move a guest's configuration to the target in one transaction, if it still has ``version``.
 
-    ``moved`` writes the target's configuration. Raises ``OutcomeUnknown`` if it is unknown whether the move
-    has happened.
+    ``moved`` is the operation that writes the configuration's new text on the target. Raises
+    ``OutcomeUnknown`` if the transaction may or may not have succeeded.
     """
     source = config_path(store.node, vmid)
     operations: list[Operation] = [Rename(source, config_path(target, vmid)), moved]

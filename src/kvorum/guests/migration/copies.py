@@ -20,9 +20,9 @@ class Copy:
     job: str
     """The replication job that maintains the copies."""
     volumes: Mapping[str, str]
-    """The target's volume for each disk that has a copy."""
+    """Maps the key of each replicated disk to the id of its volume on the target."""
     record: str
-    """The dirty bitmap in which QEMU records later writes of the guest."""
+    """The name of the dirty bitmap that records the guest's writes since the copies were updated."""
     uses: int
     """How many operations had used the guest's disks before the copies were renewed."""
 
@@ -36,7 +36,7 @@ class Copies(ABC):
 
     @abstractmethod
     async def is_current(self, vmid: int, copy: Copy) -> bool:
-        """Return whether the copy lacks only writes that QEMU has recorded.
+        """Return whether the copy is usable: it differs from the disks only in blocks of the dirty bitmap.
 
         The caller has exclusive access to the guest. The result is false if another operation has changed the
         disks since the copy was renewed, and QEMU has not recorded that.
@@ -44,7 +44,7 @@ class Copies(ABC):
 
     @abstractmethod
     async def keep(self, config: GuestConfig, copy: Copy) -> None:
-        """Keep the local disks of a guest that has migrated to the copy's node, as this node's copy.
+        """Keep the disks that a migrated guest has left on this node, as the guest's new replica.
 
-        Raises ``KvorumError``, in which case the caller may remove the disks.
+        Raises ``KvorumError`` if the disks can't be kept. The caller may then remove them.
         """

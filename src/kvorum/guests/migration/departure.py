@@ -1,7 +1,7 @@
 """Ends the source's QEMU in the background after a guest has migrated to another node.
 
-The guest runs at the target, so nobody needs to wait for this. If the daemon exits first, it ends the QEMU
-after its restart (``recovery.recover_source``).
+The guest already runs on the target, so the migration doesn't wait for the old QEMU to exit. If the daemon
+exits before it has ended that QEMU, the restarted daemon ends it (``recovery.recover_source``).
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ def end_soon(manager: GuestManager, vmid: int, target: str) -> None:
 
 
 async def until_gone(manager: GuestManager, vmid: int) -> None:
-    """If a guest migrates back while its old QEMU on this node is still exiting, wait for that QEMU.
+    """Wait until the QEMU that a guest left behind on this node has exited, so that it can migrate back.
 
     Raises ``GuestError`` if QEMU does not exit.
     """

@@ -1,7 +1,7 @@
 """Controls the source's QEMU: sends memory and disks while the guest runs, then does the switchover.
 
-The behaviour is described in QEMU's docs/devel/migration and its QMP reference (QEMU 7.2 to 10). QEMU has no
-events for progress, so it is polled once per second between events.
+The behaviour is described in QEMU's docs/devel/migration and its QMP reference (QEMU 7.2 to 10). QEMU sends
+no events about its progress, so this module polls the progress once per second.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class Memory:
         self._end = "completed"
         """The migration status at which ``send`` returns."""
         self.downtime_ms = 0
-        """The time from the guest's pause on this node until it runs at the target, as measured here."""
+        """The time from the guest's pause until it runs on the target, measured on the source."""
 
     async def set_up(
         self, *, channels: int, downtime_ms: int, rate_bytes_s: int, secure: bool = True, pauses: bool = True
@@ -96,7 +96,7 @@ class Memory:
                     raise MigrationFailed(await self._why(str(event.data["status"])))
 
     async def finish(self) -> None:
-        """Send the remaining memory. Afterwards the target has the whole guest, paused on both nodes."""
+        """Send the remaining memory. Afterwards the target has all of it, and the guest is still paused."""
         async with self._monitor.listen("MIGRATION") as events:
             await self._monitor.execute("migrate-continue", {"state": "pre-switchover"})
             end = await events.until(_has_ended, SWITCH_DEADLINE_S)
@@ -119,7 +119,7 @@ class Memory:
     async def cancel(self) -> None:
         """Cancel the transfer. QEMU then resumes the guest on this node.
 
-        Raises ``QmpError`` if the transfer has not ended.
+        Raises ``QmpError`` if QEMU does not end the transfer in time.
         """
         async with self._monitor.listen("MIGRATION") as events:
             status = (await self._monitor.execute("query-migrate")).get("status", "none")
@@ -150,7 +150,7 @@ class _Progress:
         self._moved_at = time.monotonic()
 
     def tell(self, answer: dict[str, Any]) -> None:
-        """Log one line. Raises ``MigrationFailed`` if there has been no progress for too long."""
+        """Log the progress. Raises ``MigrationFailed`` if there has been no progress for too long."""
         ram = answer.get("ram")
         now = time.monotonic()
         if ram and ram["transferred"] != self._moved:
@@ -179,7 +179,7 @@ def _drive(job: str) -> str:
 
 
 def nbd_targets(answer: Answer, keys: Sequence[str]) -> dict[str, dict[str, object]]:
-    """Returns block nodes that connect to the target's exports, by disk."""
+    """Maps each disk's key to the options of a block node that connects to the target's NBD export."""
     server = {"type": "inet", "host": answer.address, "port": str(answer.disk_port)}
     return {
         key: {
@@ -200,9 +200,10 @@ async def mirror_disks(
     log: TaskLog,
     rate_kib_s: int,
 ) -> None:
-    """Copy disks to block nodes (NBD exports or files) until they are in sync. Then every write goes to both.
+    """Start mirroring disks to block nodes (NBD exports or files), and wait until they are in sync.
 
-    Raises ``MigrationFailed`` if a copy fails.
+    The mirror jobs keep running, so that later writes reach the copies too. Raises ``MigrationFailed`` if a
+    copy fails.
     """
     keys = list(targets)
     if {_job(key) for key in keys} & (await block_nodes.present(monitor)).keys():
@@ -287,8 +288,8 @@ async def send_changes(monitor: Monitor, keys: Collection[str], record: str) -> 
 async def let_go_of_target(monitor: Monitor, keys: Sequence[str], *, memory: bool = False) -> None:
     """Close the NBD connections, so that no guest write waits for a target that is gone.
 
-    With ``memory``, also ends the transfer of the memory. Call this before every other command: if anything
-    waits for the target, a cancellation blocks QEMU's main loop.
+    With ``memory``, also ends the transfer of the memory. Call this before sending any other command, because
+    cancelling a job that still waits for the target blocks QEMU's main loop.
     """
     await yank.break_off(monitor, {_job(key) for key in keys}, migration=memory)
 
@@ -315,7 +316,10 @@ async def give_up_disks(monitor: Monitor, keys: Sequence[str]) -> None:
 
 
 def _tell_disks(jobs: Sequence[dict[str, Any]], log: TaskLog, before: tuple[int, float]) -> tuple[int, float]:
-    """Log the progress. Raises ``MigrationFailed`` if there has been none for too long."""
+    """Log the mirror jobs' progress. Returns the bytes copied so far, and when that number last changed.
+
+    ``before`` is the previous result. Raises ``MigrationFailed`` after ``STALL_S`` without progress.
+    """
     done, total = sum(job["offset"] for job in jobs), sum(job["len"] for job in jobs)
     log.line(f"disks: transferred {_mib(done)} of {_mib(total)}")
     if done != before[0]:

@@ -15,7 +15,7 @@ class MigrationOptions:
     online: bool
     with_local_disks: bool = False
     storages: Mapping[str, str] | None = None
-    """The target's storage for each storage of this node. The key ``*`` is for all other local ones."""
+    """Maps this node's storages to the target's. The key ``*`` matches every local storage not listed."""
     rate_kib_s: int = 0
     secure: bool = True
     """Whether the memory is encrypted by TLS."""

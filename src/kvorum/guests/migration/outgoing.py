@@ -25,7 +25,7 @@ from kvorum.storage import Storages
 SIZE_DEADLINE_S = 60.0
 MOST_NAMED = 3
 MULTIFD_FROM_MIB = 8192
-"""The memory size from which multifd is used. Smaller transfers end before more channels would help."""
+"""The minimum memory size for multifd. A smaller transfer is over before more channels would help."""
 
 
 class Outgoing:
@@ -86,7 +86,10 @@ class Outgoing:
             )
 
     def request(self, guest: RunningGuest | None, token: str) -> Request:
-        """Build the request to the target. ``guest`` is its QEMU, if it is running. Raises ``GuestError``."""
+        """Build the request to the target. Raises ``GuestError``.
+
+        ``guest`` is ``None`` if the guest is stopped.
+        """
         options = self._options
         file = self._manager.registry.file(options.vmid)
         config = GuestConfig.parse(options.vmid, file.text, file.path)
@@ -150,7 +153,7 @@ class Outgoing:
         return not seen and (not disk.is_cdrom or is_cloudinit(disk))
 
     def _is_copied(self, each: Named) -> bool:
-        """Returns whether the target needs a copy of a volume. (A snapshot's volume can't be copied.)"""
+        """Returns whether the target would need a copy of a volume. Cloud-init drives never need one."""
         if is_cloudinit(each.disk):
             return False
         return self._goes_over(each.volume, each.disk)
@@ -161,7 +164,7 @@ class Outgoing:
         return [volume for volume in there if owner(volume) == self._options.vmid]
 
     async def measured(self, request: Request) -> Request:
-        """Returns the request with the actual sizes of the copied disks; the configured ones may be stale."""
+        """Returns the request with the copied disks' actual sizes, since configured sizes may be stale."""
         disks = []
         for disk in request.disks:
             if not disk.shared:

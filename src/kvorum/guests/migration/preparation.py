@@ -72,7 +72,7 @@ class Preparation:
         return problems(request, facts)
 
     async def _storage(self, name: str) -> tuple[str, int]:
-        """Returns what is wrong with a storage on this node (empty if nothing is), and its free bytes."""
+        """Returns a storage's error message on this node (empty if it works), and its free bytes."""
         try:
             state = await self._storages.state(self._storages.config().get(name))
         except StorageError as error:
@@ -82,7 +82,7 @@ class Preparation:
         return "", state.status.avail
 
     async def make_disks(self, session: Session) -> None:
-        """Create the volumes for the copied disks. Each is recorded before it is created."""
+        """Create a volume for each disk that will be copied. Records each volume on disk beforehand."""
         request = session.request
         for disk in request.disks:
             if disk.key in request.copies:
@@ -113,7 +113,7 @@ class Preparation:
             return await kind.allocate(vmid, disk.size, format, reserving=reserving)
 
     async def listen(self, session: Session) -> Answer:
-        """Start the QEMU that waits for memory and disks."""
+        """Start the QEMU that receives the guest's memory and disks. Returns where that QEMU listens."""
         request = session.request
         volumes = {key: str(volume) for key, volume in session.volumes.items()}
         config = moved_config(request.vmid, request.config, volumes)

@@ -1,7 +1,8 @@
 """Cleans up after migrations from this node that a restart of the daemon has interrupted.
 
-A QEMU is ended only if its guest has certainly left: all its memory was sent, and the store has the
-migration's commit. A configuration that was moved by hand still has the migration's lock, so it is no commit.
+The source's QEMU is ended only if the guest has certainly left: all its memory was sent, and the store shows
+the migration's commit. A configuration that was moved by hand doesn't count as a commit; it can be recognized
+because it still has the migration's lock.
 """
 
 from __future__ import annotations
@@ -57,8 +58,9 @@ async def recover_stopped(manager: GuestManager) -> None:
 async def recover_source(manager: GuestManager, guest: RunningGuest) -> None:
     """Clean up after the interrupted migration of a running guest.
 
-    If all its memory was sent, the target may be running the guest. In that case, the guest is resumed here
-    only if the store has no commit and a transaction has ruled out a later one.
+    If all of the guest's memory was sent, the target may be running the guest. In that case, the guest is
+    resumed on this node only if the commit has not happened, and ``commit.settle`` has made sure that it
+    can't happen later.
     """
     vmid, registry = guest.vmid, manager.registry
     owner, file = registry.owner(vmid), registry.found(vmid)
@@ -98,7 +100,7 @@ async def _stop_sending(guest: RunningGuest) -> None:
 
 
 async def _was_handed_over(manager: GuestManager, vmid: int) -> bool:
-    """Returns whether a commit that may still be under way has succeeded. If not, it never will."""
+    """Returns whether the interrupted migration was committed. If it was not, prevents a late commit."""
     while True:
         try:
             await settle(manager, vmid, manager.registry.file(vmid).version, "the target")

@@ -19,7 +19,7 @@ class DiskRequest(msgspec.Struct, frozen=True, kw_only=True):
     key: str
     volid: str
     storage: str
-    """The target's storage."""
+    """The storage that will hold the disk on the target."""
     format: str
     size: int
     shared: bool
@@ -27,7 +27,7 @@ class DiskRequest(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Request(msgspec.Struct, frozen=True, kw_only=True):
-    """The source's request that the target accept a guest."""
+    """The request that the source sends to the target to begin a migration."""
 
     vmid: int
     source: str
@@ -48,13 +48,13 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     key: str = ""
     """The pre-shared key for this migration's TLS, in hexadecimal."""
     secure: bool = True
-    """Whether the memory is encrypted by TLS. Disks always are, because this costs little."""
+    """Whether the memory is encrypted by TLS. Disk data is always encrypted, because that costs little."""
     network: str = ""
     """The network (CIDR) in which the target listens; empty to use its cluster address."""
     channels: int = 0
     """The number of additional channels for the memory (multifd)."""
     copies: dict[str, str] = {}
-    """The target's copies of disks, by key. Only changes are sent for these disks."""
+    """Maps the keys of replicated disks to their volumes on the target. Only their changes are sent."""
 
 
 def with_what_waits(config: GuestConfig) -> GuestConfig:
@@ -73,7 +73,8 @@ def with_what_waits(config: GuestConfig) -> GuestConfig:
 def moved_text(request: Request, text: str, made: Mapping[str, str]) -> str:
     """Returns the text of the guest's configuration for the target.
 
-    It has no lock, and the target's new volumes (``made``, by key) replace the copied ones.
+    The lock is removed, and each copied volume is replaced by its copy. ``made`` maps disk keys to the ids of
+    these copies.
     """
     names = {disk.volid: made[disk.key] for disk in request.disks if disk.key in made}
     config = renamed(GuestConfig.parse(request.vmid, text), names)
@@ -120,10 +121,10 @@ class TargetFacts(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
     machine_types: Collection[str]
     storages: Mapping[str, str]
-    """What is wrong with each requested storage; empty if nothing is."""
+    """Maps each requested storage to its error message, which is empty if the storage works."""
     free_bytes: Mapping[str, int]
     missing: Collection[str] = ()
-    """Volumes that are not copied, but do not exist on the target."""
+    """The volumes that the migration won't copy and that the target can't find, such as a local ISO image."""
     unshared: Collection[str] = ()
     """Storages that are not shared between the nodes."""
     bridges: Collection[str]

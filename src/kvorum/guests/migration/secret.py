@@ -33,7 +33,7 @@ YdEIqUuyyOP7uWrat2DX9GgdT0Kj3jlN9K5W7edjcrsZCwenyO4KbXCeAvzhzffi
 ssbzSibBsu/6iGtCOGEoXJf//////////wIBAg==
 -----END DH PARAMETERS-----
 """
-"""The Diffie-Hellman group ffdhe2048 of RFC 7919. Without it, each server computes one, in up to 2 s."""
+"""The Diffie-Hellman group ffdhe2048 (RFC 7919). Otherwise each server spends up to 2 s computing a group."""
 
 
 def new_key() -> str:
@@ -79,12 +79,12 @@ async def add(monitor: Monitor, path: Path, endpoint: str) -> None:
 
 
 def option(path: Path, endpoint: str) -> str:
-    """Returns the credentials for the option ``--object`` of QEMU's programs, with the id ``tls``."""
+    """Returns the value of ``--object`` that gives a QEMU tool the TLS credentials, under the id ``tls``."""
     user = f",username={_USER}" if endpoint == "client" else ""
     return f"tls-creds-psk,id=tls,endpoint={endpoint},dir={path},priority={CIPHERS}{user}"
 
 
 async def forget(monitor: Monitor) -> None:
-    """Remove the credentials from a QEMU, if it has them."""
+    """Remove the migration's TLS credentials from a QEMU. Does nothing if QEMU doesn't have them."""
     with contextlib.suppress(GuestError):
         await monitor.execute("object-del", {"id": OBJECT})

@@ -18,7 +18,7 @@ from dataclasses import dataclass, replace
 
 
 class Do(enum.Enum):
-    """The steps. Their values are the texts for the log."""
+    """The steps of a migration. Each value is the step's description in the task log."""
 
     CHECK = "checking the VM"
     LOCK = "locking the configuration"
@@ -46,7 +46,7 @@ class Outcome(enum.Enum):
 
     DONE = "done"
     FAILED = "failed"
-    """The step did not happen, or its undo step reverts it."""
+    """The step has failed. If it had any effect, the matching undo step reverts that effect."""
     UNKNOWN = "unknown"
     """The step may have happened. Only ``COMMIT`` and ``SETTLE`` can end like this."""
 
@@ -62,7 +62,7 @@ _UNDO_ORDER = (Do.CANCEL_MEMORY, Do.CANCEL_DISKS, Do.ABORT_TARGET, Do.RESUME_SOU
 
 @dataclass(frozen=True, slots=True)
 class State:
-    """The progress of a migration. ``ahead`` begins with the current step."""
+    """The progress of a migration. ``ahead`` contains the remaining steps, starting with the current one."""
 
     ahead: tuple[Do, ...]
     begun: tuple[Do, ...] = ()
@@ -81,8 +81,8 @@ def begin(*, online: bool, local_disks: bool) -> State:
     """Returns the initial state, with the steps of one migration.
 
     With local disks, QEMU waits before it sends the last of the memory, because the last disk changes must be
-    sent first. The source's QEMU must also exit before the local disks are removed. Without local disks, it
-    exits in the background after the migration (``departure``).
+    sent first. The source's QEMU must also exit before the local disks are removed. Without local disks, the
+    source's QEMU exits in the background after the migration (``departure``).
     """
     steps: list[Do] = [Do.CHECK, Do.LOCK]
     if online:

@@ -15,9 +15,10 @@ from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.nic.announce import Announcer
 
 Arriving: TypeAlias = tuple[Request, dict[str, str]]
-"""The record on disk: the request without its key, and the volumes created here, by the keys of their disks.
+"""The on-disk record of an incoming migration.
 
-Later versions of Kvorum must be able to read this format.
+It contains the request without its TLS key, and a mapping from disk keys to the volumes on this node. Later
+versions of Kvorum must be able to read this format.
 """
 
 

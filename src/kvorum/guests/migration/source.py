@@ -1,9 +1,10 @@
 """Carries out the steps of ``sequence`` at the source of a migration, and measures the downtime.
 
-``target_node`` calls the target, ``memory`` controls QEMU, and ``commit`` moves the configuration.
+The module ``target_node`` calls the target, ``memory`` controls QEMU, and ``commit`` moves the configuration.
 
-If the user cancels a migration, it is undone as after a failure. The steps during which the guest is paused
-are not interrupted, though. They take only milliseconds, unless the result of the commit is unknown.
+If the user cancels a migration, it is undone as after a failure. However, a cancellation never interrupts a
+step during which the guest is paused. These steps take only milliseconds, unless the result of the commit is
+unknown.
 """
 
 from __future__ import annotations
@@ -87,7 +88,7 @@ class Migration:
         self._target = TargetNode(store, services.peers, options.vmid, options.target, self._token)
         self._version = 0
         self._text = ""
-        """The text of the locked configuration. ``Request.config`` may differ from it."""
+        """The configuration's text after this migration locked it. ``Request.config`` may differ."""
         self._answer: Answer | None = None
         self._known: Copy | None = None
         """The replicated copies of the disks on the target, if there are any."""
@@ -98,7 +99,7 @@ class Migration:
         self._request = self._outgoing.request(self._guest, self._token)
 
     async def run(self) -> None:
-        """Migrate the guest. Raises ``MigrationFailed`` with the reason and the guest's present node."""
+        """Migrate the guest. Raises ``MigrationFailed``, which says why and on which node the guest stays."""
         cancelled = False
         vmid = self._options.vmid
         commit = config_path(self._options.target, vmid)
@@ -133,7 +134,7 @@ class Migration:
             )
 
     async def _use_copy(self) -> None:
-        """Have the target use its copies of the disks, if they lack only writes that QEMU has recorded."""
+        """Add the target's replicated disks to the request, unless the disks have unrecorded changes."""
         if self._known is None or self._s.copies is None:
             return
         if not await self._s.copies.is_current(self._options.vmid, self._known):
@@ -229,7 +230,7 @@ class Migration:
             await send_changes(guest.monitor, self._request.copies, self._known.record)
 
     async def _prepare(self) -> None:
-        """Prepare the target and this node's QEMU in parallel. The target checks the request first."""
+        """Have the target check the request and prepare for the guest. Set up the local QEMU meanwhile."""
         own = asyncio.create_task(self._set_up())
         try:
             raw = await self._target.call("prepare", {"request": msgspec.json.encode(self._request).decode()})
@@ -295,7 +296,7 @@ class Migration:
         self._version, self._text = locked.version, locked.text
 
     async def _set_up(self) -> None:
-        """Give this node's QEMU the key, and set the parameters of the transfer."""
+        """Give this node's QEMU the TLS key, and set the parameters of the transfer."""
         if (guest := self._guest) is None:
             return
         starter, request, options = self._manager.starter, self._request, self._options

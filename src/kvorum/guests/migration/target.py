@@ -1,9 +1,9 @@
 """Accepts migrating guests at the target, and decides whether to resume or discard each one.
 
-The decision follows the store (see ``arrival``). As soon as the store shows the source's commit, the guest is
-resumed here; if the source's ``resume`` call comes later, it only waits for the result. If the source gives
-up and keeps the guest, everything created here is removed. A guest that belongs to this node but whose memory
-is incomplete is never resumed: its QEMU is ended, its disks are kept, and it boots again.
+The guest's configuration in the store decides (see ``arrival``). As soon as the store shows the source's
+commit, the guest is resumed here. A later ``resume`` call from the source only waits until the guest runs. If
+the source gives up and keeps the guest, everything created here is removed. A guest that belongs to this node
+but whose memory is incomplete is never resumed: its QEMU is ended, its disks are kept, and it boots again.
 """
 
 from __future__ import annotations
@@ -38,11 +38,11 @@ from kvorum.store import Expect, Write
 log = logging.getLogger(__name__)
 
 STORE_GRACE_S = 0.5
-"""How long to wait for the source's message if the store does not show who has moved the configuration."""
+"""How long to wait for a call from the source if the store doesn't show who has moved the configuration."""
 ORPHAN_S = 180.0
-"""The interval between checks of a QEMU that waits for a guest. It is longer than a commit takes.
+"""The interval between checks whether a migration's source is gone. It is longer than a commit takes.
 
-The QEMU is ended if two checks in a row find that it has lost its source.
+If two checks in a row find that the source is gone, the QEMU that waits for the guest is ended.
 """
 
 
@@ -60,7 +60,7 @@ class Incoming:
         self._intents = IntentLog(state / "incoming", tuple[Request, dict[str, str]])
         self._sessions: dict[int, Session] = {}
         self._arrived: dict[int, str] = {}
-        """The token of each guest's last completed migration. Its source may still call ``resume``."""
+        """The token of each guest's last completed migration, to recognize a late ``resume`` call."""
         self._closing: set[asyncio.Task[None]] = set()
 
     async def check(self, request: Request) -> list[str]:
@@ -69,7 +69,7 @@ class Incoming:
         return await self._preparation.check(request, on_its_way=request.vmid in self._sessions)
 
     async def prepare(self, request: Request) -> Answer:
-        """Create the disks, and start a QEMU that waits. On an error, removes both again.
+        """Create the disks, and start a QEMU that waits for the guest. Undoes both after an error.
 
         Raises ``GuestError`` with all reasons why the guest can't migrate to this node.
         """
@@ -95,7 +95,7 @@ class Incoming:
         await self._resume(self._session(vmid, token), sent=True)
 
     async def abort(self, vmid: int, token: str) -> None:
-        """Remove everything after the source has given up. Does nothing if the session has ended."""
+        """Remove the QEMU and volumes of a cancelled migration. Does nothing if it has already ended."""
         session = self._sessions.get(vmid)
         if session is not None and session.request.token == token and not session.resumed:
             await self._take_back(session, source_has_it=True)
@@ -123,7 +123,10 @@ class Incoming:
             await guest.stop("its migration is unknown")
 
     async def close(self) -> None:
-        """Finish the clean-up for guests that have arrived. Open sessions are recovered after a restart."""
+        """Wait for the clean-up after completed migrations, and stop watching the unfinished ones.
+
+        The next daemon recovers the unfinished migrations.
+        """
         await asyncio.gather(*self._closing, return_exceptions=True)
         tasks = [s.watcher for s in self._sessions.values() if s.watcher]
         for task in tasks:
@@ -162,7 +165,7 @@ class Incoming:
         return True
 
     async def _run(self, session: Session, guest: RunningGuest, sent: bool) -> None:
-        """Resume the guest. Raises ``Incomplete`` if it can't run, because its memory has not arrived."""
+        """Resume the guest. Raises ``Incomplete`` if part of its memory has not arrived."""
         if not sent and not await arrival.is_whole(guest):
             raise Incomplete(f"VM {guest.vmid}: its memory was not transferred completely")
         session.announcer.announce()
@@ -181,7 +184,7 @@ class Incoming:
         )
 
     async def _close(self, session: Session) -> None:
-        """Clean up after the guest has arrived. Its next operation, such as a migration, waits for this."""
+        """Clean up after the guest has arrived. Other operations on the guest wait for the clean-up."""
         vmid = session.request.vmid
         async with contextlib.AsyncExitStack() as held:
             with contextlib.suppress(GuestLocked):  # a long operation began first; clean up without the lock
@@ -193,7 +196,7 @@ class Incoming:
             await self._manager.trim(vmid, log.info)
 
     async def _clean_up(self, session: Session) -> None:
-        """Remove what only the migration needed."""
+        """Release the migration's temporary resources, such as its TLS key and an offline guest's QEMU."""
         guest = session.guest
         if guest is not None and session.request.online:
             for key in beside(session.request):
@@ -219,7 +222,7 @@ class Incoming:
         closing.add_done_callback(self._closing.discard)
 
     async def _resume_by_store(self, session: Session, *, sent: bool) -> None:
-        """Resume the guest because the store says that it is ours. Raises ``KvorumError``."""
+        """Resume the guest because its configuration is now on this node. Raises ``KvorumError``."""
         file = self._manager.registry.file(session.request.vmid)
         # The store orders all changes. Once this transaction is acknowledged, so is the earlier move.
         await self._manager.store.transact((), [Expect(file.path, file.version)], who="root@pam")
@@ -270,7 +273,7 @@ class Incoming:
             await asyncio.gather(found, return_exceptions=True)
 
     async def _carry_out(self, session: Session, found: Ending) -> None:
-        """Do what the store's state requires, unless the source has already ended the session."""
+        """Resume, reboot or discard the guest according to ``found``, unless the session has ended."""
         request = session.request
         if found in (Ending.UNLOCKED, Ending.MOVED) or (found is Ending.COMMITTED and not request.online):
             await asyncio.sleep(STORE_GRACE_S)
@@ -322,7 +325,7 @@ class Incoming:
     async def _commit(self, session: Session) -> None:
         """Write the configuration that the source would have written, as soon as there is quorum.
 
-        It has the names of the copied disks, and no lock.
+        That configuration names the copied volumes on this node, and has no lock.
         """
         store, registry = self._manager.store, self._manager.registry
         volumes = {key: str(volume) for key, volume in session.volumes.items()}
@@ -336,9 +339,9 @@ class Incoming:
                 return
 
     async def _orphaned(self, session: Session) -> bool:
-        """Returns whether a waiting QEMU has lost its source.
+        """Returns whether the source has abandoned the QEMU that waits for the guest.
 
-        This is so if the source is offline, or if it has sent all memory but does not continue.
+        That is the case if the source is offline, or if it has sent all memory but has not committed.
         """
         guest, request = session.guest, session.request
         if guest is None or guest.process.ended.is_set():
@@ -353,8 +356,8 @@ class Incoming:
     async def _take_back(self, session: Session, *, source_has_it: bool) -> None:
         """Remove everything created for a guest that does not arrive.
 
-        ``source_has_it`` must be false if the source may not have the complete disks any more. Then the
-        copies are kept.
+        ``source_has_it`` says that the source certainly still has the complete disks. If it is false, the
+        copies on this node are kept.
         """
         if session.done:
             return

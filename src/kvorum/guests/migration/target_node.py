@@ -1,6 +1,6 @@
 """Calls the target of a migration, and notices when it goes offline.
 
-The target answers in ``guests.methods.incoming``.
+The API methods that handle these calls on the target are in ``guests.methods.incoming``.
 """
 
 from __future__ import annotations
@@ -29,15 +29,15 @@ class TargetNode:
     async def call(
         self, what: str, parameters: Mapping[str, object], deadline_s: float = CALL_DEADLINE_S
     ) -> object:
-        """Call the target's method ``what`` for this migration. Without parameters, sends its token."""
+        """Call the target's API method ``what``. If ``parameters`` is empty, sends the migration's token."""
         path = f"/kvorum/nodes/{self._node}/incoming/{self._vmid}/{what}"
         values = parameters or {"token": self._token}
         return await self._peers.call(self._node, "POST", path, values, timeout=deadline_s)
 
     async def while_online(self, work: Coroutine[object, object, None]) -> None:
-        """Run ``work`` as long as the target is in the cluster, even if QEMU does not answer.
+        """Run ``work``, but cancel it if the target goes offline, even if ``work`` is waiting for QEMU.
 
-        Raises ``MigrationFailed`` as soon as the target is offline, and what ``work`` raises.
+        Raises ``MigrationFailed`` in that case. Exceptions from ``work`` pass through.
         """
 
         async def until_left() -> None:
@@ -50,7 +50,7 @@ class TargetNode:
 
     @property
     def is_online(self) -> bool:
-        """Whether the target is in the cluster."""
+        """Whether the target is online."""
         return self._store.membership.is_online(self._node)
 
     def check_online(self) -> None:
