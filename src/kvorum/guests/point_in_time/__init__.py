@@ -19,10 +19,10 @@ from this instant on. Store ``point.id`` together with the finished copy. The ne
 lost when QEMU ends or the disk is moved. Then ``incremental`` is false, and the whole disk must be read.
 
 **The guest does not depend on the reader.** Before the guest overwrites a block, QEMU copies the old content
-to a scratch file on this node. If this file has no space, or its disk is too slow, the point is lost: reading
-raises ``GuestError``, and the guest continues. The same happens if another operation needs the guest's disks
-(a snapshot, a migration, a resize) and the reader does not finish within some seconds. While the guest has
-the lock ``backup``, such operations are refused instead.
+to a scratch file on this node. If the scratch file runs out of space or is too slow, the point in time
+becomes invalid: reading raises ``GuestError``, and the guest continues. The same happens if another operation
+needs the guest's disks (a snapshot, a migration, a resize) and the reader does not finish within some
+seconds. While the guest has the lock ``backup``, such operations are refused instead.
 
 The disks of a stopped guest are read in the same way. Starting the guest ends the point.
 """

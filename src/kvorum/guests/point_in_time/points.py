@@ -1,4 +1,4 @@
-"""Holds guests' disks at one instant, serves them to readers, and releases them in every case."""
+"""Takes points in time of guests' disks, serves them to readers, and always cleans up afterwards."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ log = logging.getLogger(__name__)
 
 SOCKET = "nbd"
 BACKUP = "backup"
-"""The purpose of a backup's point, and the lock that reserves the guest's disks for it."""
+"""The ``purpose`` of a backup's point in time, and also the name of the guest's lock during a backup."""
 ENDING_S = 0.5
 _BEGIN = "begin to read the disks for "
 Wanted = Callable[[str, Disk], bool]
@@ -42,9 +42,9 @@ WATCH_S = 1.0
 END_TRIES = 3
 LEAST_FREE = 0.05
 LEAST_FREE_BYTES = 1 << 30
-"""The free space that scratch files must leave: ``LEAST_FREE`` of the file system, but at most this much."""
+"""Scratch files must leave this many bytes or the share ``LEAST_FREE`` free, whichever is less."""
 _BESIDE = frozenset({"stop", "shutdown", "reset", "suspend", "resume", "unlock", "notes on a snapshot"})
-"""Operations that do not need the guest's disks, by the purpose that they give to ``exclusive``."""
+"""The purposes (see ``GuestManager.exclusive``) of operations that don't need the guest's disks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,12 +60,12 @@ class PointDisk:
 
     @property
     def incremental(self) -> bool:
-        """Whether ``extents`` returns the blocks that changed since the base, instead of those with data."""
+        """Whether ``extents`` reports only the blocks changed since the base point, instead of all data."""
         return bool(self.record)
 
     @property
     def bitmap(self) -> str:
-        """The NBD metadata context of the dirty bitmap since the base; empty if there is no such bitmap."""
+        """The NBD metadata context that lists the changes since the base point; empty if there is none."""
         return f"qemu:dirty-bitmap:{self.record}" if self.record else ""
 
     def open(self, *, recorded: bool = True) -> NbdClient:
@@ -97,7 +97,7 @@ class PointInTime:
 
 
 class _Open:
-    """A point that can be read, with its resources."""
+    """An active point in time, with the resources to release when it ends."""
 
     def __init__(self, point: PointInTime, guest: RunningGuest | None) -> None:
         self.point = point
@@ -107,7 +107,10 @@ class _Open:
         self._closing = asyncio.Lock()
 
     async def close(self, lost: str = "") -> None:
-        """Release the guest's disks. ``lost`` is the reason that readers get. Can be called again."""
+        """End the point in time. Can be called again.
+
+        If the point ends before its readers are done, ``lost`` is the error message that they get.
+        """
         async with self._closing:
             if not self.point.ended.is_set():
                 self.point.lost = lost
@@ -116,7 +119,7 @@ class _Open:
 
 
 class PointsInTime:
-    """Holds the disks of this node's guests. Each guest has at most one point in time."""
+    """Manages the points in time of this node's guests. Each guest has at most one at a time."""
 
     def __init__(self, manager: GuestManager, storages: Storages, scratch: Path) -> None:
         self._manager = manager
@@ -124,7 +127,7 @@ class PointsInTime:
         self._scratch = scratch
         self._open: dict[int, _Open] = {}
         self._left: set[int] = set()
-        """Guests whose QEMU still has parts of a former point."""
+        """The ids of guests whose QEMU still has block nodes of an earlier point in time."""
         self._uses: Counter[int] = Counter()
         manager.on_hold(self._give_way)
 
@@ -133,7 +136,7 @@ class PointsInTime:
         return self._open[vmid].point.purpose if vmid in self._open else ""
 
     def uses(self, vmid: int) -> int:
-        """Returns how many operations have needed a guest's disks so far. A start counts too."""
+        """Returns how many operations have needed a guest's disks so far. Starts count too."""
         return self._uses[vmid]
 
     async def recorded(self, vmid: int, record: str, keys: Collection[str]) -> int | None:
@@ -159,7 +162,7 @@ class PointsInTime:
         tracker: str = "",
         base: str = "",
     ) -> AsyncIterator[PointInTime]:
-        """Hold the guest's disks as they are now while the block runs.
+        """Take a point in time of the guest's disks, which can be read until the ``with`` block ends.
 
         ``wanted`` selects disks; CD drives and cloud-init drives are always left out. The package's docstring
         explains ``tracker`` and ``base``. Raises ``GuestLocked`` while another reader uses the disks or a
@@ -188,7 +191,7 @@ class PointsInTime:
             await running.forget(guest.monitor, list(guest.config.disks), tracker)
 
     async def end_earlier(self, guest: RunningGuest) -> None:
-        """Remove what an earlier daemon's points have left in a guest's QEMU. Raises ``KvorumError``."""
+        """Remove an earlier daemon's point-in-time block nodes from QEMU. Raises ``KvorumError``."""
         if not guest.record.incoming:
             await self._end(guest)
 
@@ -345,5 +348,5 @@ class PointsInTime:
 
 
 def _space(files: Sequence[int]) -> tuple[os.statvfs_result, int]:
-    """Returns the state of the files' file system, and the bytes that they take. Blocks."""
+    """Returns ``statvfs`` of the files' file system, and the bytes allocated to the files. Blocks."""
     return os.fstatvfs(files[0]), sum(os.fstat(file).st_blocks * 512 for file in files)

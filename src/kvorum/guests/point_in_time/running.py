@@ -1,9 +1,9 @@
 """Creates QEMU's part of a point in time: filters that save overwritten blocks, and views of the old content.
 
 Each disk gets a ``copy-before-write`` filter below its device. Before a block is overwritten for the first
-time, the filter copies it into a scratch file. A ``snapshot-access`` node reads the block from there, or from
-the disk. With ``break-snapshot``, a full or slow scratch file invalidates the view instead of failing the
-guest's write.
+time, the filter copies it into a scratch file. A ``snapshot-access`` node (the view) reads overwritten blocks
+from the scratch file, and all others from the disk. With ``break-snapshot``, a full or slow scratch file
+invalidates the view instead of failing the guest's write.
 
 The scratch file has no name, so it vanishes when QEMU closes it. The names of a point's block nodes and
 exports all begin with ``point-``, so that a later daemon can find and remove them.
@@ -29,7 +29,7 @@ from kvorum.guests.snapshots.quiesce import Quiesce
 
 SCRATCH, FILTER, VIEW = "point-scratch-", "point-filter-", "point-view-"
 SCRATCH_DEADLINE_S = 5
-"""How long a guest's write may wait for the copy of the old block. After that, the point is lost."""
+"""How long a guest's write may wait for the copy of the old block. After that, reading the point fails."""
 GRANULARITY_BYTES = 64 << 10
 _FIRST_FD_SET = 20_000
 Command = tuple[str, Mapping[str, object] | None]
@@ -45,10 +45,10 @@ async def begin(
     record: str,
     tpm: Path | None,
 ) -> None:
-    """Hold these disks as they are at one instant. Adds the scratch files to ``files``.
+    """Begin a point in time of the disks ``keys``. Appends the scratch files to ``files``.
 
-    ``record`` is the name of the bitmaps that begin at this instant; empty for none. ``tpm`` is the TPM's
-    file. Raises ``GuestError``; the caller must then call ``end``.
+    ``record`` is the name for the dirty bitmaps that start at this instant; if it is empty, none are created.
+    ``tpm`` is the path of the TPM's state file. Raises ``GuestError``; the caller must then call ``end``.
     """
     monitor = guest.monitor
     disks = await block_nodes.inserted(monitor, keys)
@@ -82,9 +82,10 @@ async def begin(
 
 
 async def export(guest: RunningGuest, server: int, keys: Sequence[str], records: Mapping[str, str]) -> None:
-    """Serve the views at a listening socket. ``records`` has the bitmaps to serve with them.
+    """Serve the disks' point-in-time views over NBD, on the listening socket ``server``.
 
-    A guest without disks has nothing to serve. Raises ``GuestError``.
+    ``records`` maps disk keys to the names of the dirty bitmaps to export too. Does nothing if ``keys`` is
+    empty. Raises ``GuestError``.
     """
     if not keys:
         return
@@ -110,8 +111,8 @@ async def export(guest: RunningGuest, server: int, keys: Sequence[str], records:
 def mixes_blocks(guest: RunningGuest) -> bool:
     """Returns whether a multi-block read from a guest's QEMU may wrongly return current instead of old data.
 
-    QEMU 7.2 does so if the first block was overwritten and a later one was not. The Debian package requires
-    QEMU 9, but ``kvorum serve`` also runs on Debian 12.
+    QEMU 7.2 has this bug if the guest has overwritten the first block of the request but not a later one. The
+    Debian package requires QEMU 9, but ``kvorum serve`` also runs on Debian 12.
     """
     major = guest.record.version.partition(".")[0]
     return not major.isdigit() or int(major) < 9
@@ -136,12 +137,14 @@ async def end(monitor: Monitor) -> None:
 
 
 async def records(monitor: Monitor, keys: Sequence[str]) -> dict[str, dict[str, int]]:
-    """Returns the usable dirty bitmaps of each disk, as a mapping from name to dirty bytes."""
+    """Returns the usable dirty bitmaps of each disk, as ``{disk key: {bitmap name: dirty bytes}}``."""
     return _records(await block_nodes.present(monitor), keys)
 
 
 async def forget(monitor: Monitor, keys: Sequence[str], tracker: str, but: str = "") -> frozenset[str]:
-    """Remove all bitmaps of a tracker except ``but``. Returns the disks that have the bitmap ``but``.
+    """Remove a tracker's dirty bitmaps, except the one named ``but``.
+
+    Returns the keys of the disks that have the bitmap ``but``.
 
     Raises ``QmpError``.
     """
@@ -170,7 +173,7 @@ def _records(present: Mapping[str, Mapping[str, Any]], keys: Sequence[str]) -> d
 
 
 async def _execute(monitor: Monitor, commands: Sequence[Command]) -> None:
-    """Send all commands at once. QEMU runs them in this order. Raises the first error when all have ended."""
+    """Send all commands at once, in order. Waits for all answers, then raises the first error, if any."""
     done = await asyncio.gather(*(monitor.execute(*each) for each in commands), return_exceptions=True)
     if failed := next((each for each in done if isinstance(each, BaseException)), None):
         raise failed
@@ -194,7 +197,7 @@ def _disk_node(present: Collection[str], key: str) -> str:
 
 
 async def _open(monitor: Monitor, key: str, descriptor: int, prefix: str, *then: Command) -> None:
-    """Have QEMU open a file that has no name, by its descriptor, and run further commands."""
+    """Have QEMU open an unnamed file as a block node by its descriptor, then run the commands ``then``."""
     number = _FIRST_FD_SET + fd_set(key)
     await monitor.give(descriptor, "add-fd", {"fdset-id": number})
     node = {"driver": "file", "node-name": prefix + key, "filename": f"/dev/fdset/{number}"}

@@ -17,7 +17,7 @@ from kvorum.storage import Source, protocol_of
 
 PROGRAM = "qemu-storage-daemon"
 _UNTIL_WE_END = ("setpriv", "--pdeathsig", "TERM")
-"""Ends the server when our process is killed. Otherwise it would keep its images locked for ever."""
+"""A command prefix that ends the server if our process dies, so that its images don't stay locked."""
 END_S = 30.0
 _ENVIRONMENT = {
     "LC_ALL": "C",
@@ -64,13 +64,13 @@ async def serving(
     credentials: str = "",
     control: Path | None = None,
 ) -> AsyncIterator[None]:
-    """Serve block nodes under their names at a listening socket while the block runs.
+    """Export block nodes over NBD on a listening socket, each under its name, while the context is open.
 
     ``objects`` are further QEMU objects, such as keys. ``credentials`` is the id of the TLS credentials that
     clients need. ``control`` is the path of a socket for QMP commands.
 
-    If the block raises ``GuestError`` and the server has failed, for example because it could not open an
-    image, the server's message is added to the error.
+    If the ``with`` block raises ``GuestError`` and the server has failed, for example because it could not
+    open an image, the server's message is added to the error.
     """
     descriptor = server.fileno()
     arguments = [word for each in objects for word in ("--object", each)]
@@ -110,7 +110,7 @@ async def serving(
 
 
 async def _end(process: asyncio.subprocess.Process) -> None:
-    """Let the server close its images. Kill it if that takes longer than ``END_S``."""
+    """Terminate the server so that it closes its images. Kill it if it has not exited after ``END_S``."""
     with contextlib.suppress(ProcessLookupError):
         process.terminate()
     try:
