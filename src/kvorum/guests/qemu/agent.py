@@ -37,7 +37,7 @@ class AgentChannel:
     ) -> object:
         """Run a command and return its answer.
 
-        Raises ``GuestError`` if no agent answers, if it refuses, or if it takes too long.
+        Raises ``GuestError`` if no agent answers, or if the agent refuses the command or takes too long.
         """
         return await self._session(command, arguments, deadline_s, answers=True)
 

@@ -33,7 +33,10 @@ class ApplyMode(Enum):
 
 
 def way(now: GuestConfig, key: str, value: str | None) -> ApplyMode:
-    """Returns how to change one setting of a running guest. ``None`` as ``value`` deletes it."""
+    """Returns when a change to a running guest's setting takes effect.
+
+    ``now`` is the current configuration. ``value`` is the new value, or ``None`` to delete the setting.
+    """
     if key == "hotplug":
         then = now.edit({key: value} if value is not None else {}, frozenset({key} if value is None else ()))
         return ApplyMode.LATER if (now.hotplug ^ then.hotplug) & {"cpu", "memory"} else ApplyMode.FREE

@@ -1,8 +1,8 @@
 """Finds the block node that a disk's device uses. Moving the disk of a running guest changes the node.
 
-QEMU can't rename a node. So a disk's node has one of two names; after a start, it has the first.
-``query-block`` tells which one is in use. It identifies a device by its id or, for virtio, by the path of its
-back end.
+QEMU can't rename a node. So each move alternates between two node names, ``drive-KEY`` (used after a start)
+and ``drive-KEY-moved``. ``query-block`` tells which name is in use. That command identifies a device by its
+id or, for virtio, by the path of its back end.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ async def size(monitor: Monitor, key: str) -> int:
 async def release(monitor: Monitor, name: str, node: Mapping[str, object]) -> None:
     """Remove the fixed size of a raw block node, because QEMU can't grow such a node.
 
-    ``node`` is its definition. Afterwards the node is as large as its file.
+    ``node`` contains the options with which the node was opened. Afterwards the node is as large as its file.
     """
     whole = {key: value for key, value in node.items() if key not in ("size", "backing")}
     below = name.replace("drive-", "file-", 1)
@@ -56,7 +56,7 @@ async def release(monitor: Monitor, name: str, node: Mapping[str, object]) -> No
 
 
 async def current_file(monitor: Monitor, key: str) -> str:
-    """Returns the path that a disk's device uses now, even below a block job. Raises like ``current``."""
+    """Returns the path of the file that a disk uses now, even during a block job. Raises like ``current``."""
     return str((await _inserted(monitor, key))["file"])
 
 

@@ -15,7 +15,7 @@ _DEADLINE_S = 20.0
 
 
 async def find_facts(run: Path, binary: str = BINARY) -> NodeFacts:
-    """Ask QEMU once, when the daemon starts. The directory ``run`` caches the KVM probe's result.
+    """Query QEMU's features at daemon start. The KVM probe's result is cached in the directory ``run``.
 
     Raises ``StartFailed`` if QEMU is not installed or does not answer.
     """

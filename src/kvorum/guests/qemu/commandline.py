@@ -42,7 +42,7 @@ _NO_DISK_OPTIONS = {
     "snapshot": " (create a snapshot and roll back to it to discard changes)",
     "scsiblock": " (QEMU may not send commands to the host's disks)",
 }
-"""Unsupported options of a disk, with the alternative that the error message names."""
+"""Maps each unsupported disk option to the hint that is appended to its error message."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +55,7 @@ class NodeFacts:
     accelerator: str
     """``kvm`` or ``tcg``: the accelerator that works on this node."""
     machines: Mapping[str, str]
-    """The versioned machine types behind ``pc`` and ``q35``."""
+    """Maps the aliases ``pc`` and ``q35`` to versioned machine types, such as ``pc-q35-10.0``."""
     reason: str = ""
     """A sentence that says why KVM does not work."""
     machine_types: frozenset[str] = frozenset()
@@ -74,9 +74,9 @@ class Wiring:
     tpm_fd: int | None = None
     """QEMU's end of the connection to the guest's swtpm. ``None`` if QEMU only serves the guest's volumes."""
     usb_fds: Mapping[str, int] = field(default_factory=dict)
-    """The opened USB devices of the host, by key."""
+    """The descriptors of the host's USB devices, by setting (such as ``usb0``)."""
     drive_fds: Mapping[str, int] = field(default_factory=dict)
-    """The opened files of drives that the daemon passes to QEMU, by key."""
+    """The descriptors of the drive files that the daemon opens for QEMU, by setting (such as ``ide2``)."""
 
 
 def socket_names(config: GuestConfig) -> tuple[str, ...]:
@@ -86,7 +86,7 @@ def socket_names(config: GuestConfig) -> tuple[str, ...]:
 
 
 def accelerator(config: GuestConfig, facts: NodeFacts) -> str:
-    """Returns ``kvm`` or ``tcg``: what works on this node, unless the guest's settings ask for emulation."""
+    """Returns this node's accelerator (``kvm`` or ``tcg``), or ``tcg`` if the guest has ``kvm: 0``."""
     return facts.accelerator if config.flag("kvm", True) else "tcg"
 
 

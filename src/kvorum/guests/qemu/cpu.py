@@ -27,7 +27,7 @@ _WINDOWS = frozenset({"w2k8", "wvista", "win7", "win8", "win10", "win11"})
 
 
 def cpu_argument(config: GuestConfig, accelerator: str) -> str:
-    """Returns the value of ``-cpu``. Without KVM, ``host`` becomes ``max``: all that TCG supports."""
+    """Returns the value of ``-cpu``. Without KVM, the type ``host`` becomes ``max`` (all TCG features)."""
     cpu = config.cpu
     model, features = cpu.type, _LEVELS.get(cpu.type, ())
     if cpu.type in _LEVELS:

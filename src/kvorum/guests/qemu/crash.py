@@ -12,7 +12,7 @@ def sentence(vmid: int, pid: int, status: int | None, output: str) -> str:
     """Returns one line with the guest, how its QEMU ended, and QEMU's last output.
 
     ``status`` is like ``Popen.returncode``: an exit status, or a signal as a negative number. It is ``None``
-    if it is unknown, because an earlier daemon had started QEMU.
+    if an earlier daemon started QEMU, because the exit status is then unknown.
     """
     words = " / ".join(line.strip() for line in output.splitlines() if line.strip())
     said = f"its last output: {words[-OUTPUT_CHARACTERS:]}" if words else "it printed nothing"

@@ -27,8 +27,8 @@ _DENIED = re.compile(r"'(/[^']+)': Permission denied")
 def open_all(vmid: int, disks: Mapping[str, Disk], drives: Mapping[str, Drive]) -> dict[str, int]:
     """Open the file of each drive that is passed to QEMU. Returns the descriptors by key. Blocks.
 
-    The caller closes them. Raises ``GuestError`` with the file that can't be opened, its mode, and what to
-    do.
+    The caller closes the descriptors. If a file can't be opened, raises a ``GuestError`` that names the file
+    and, for a permission problem, the mode that is in the way and how to fix it.
     """
     opened: dict[str, int] = {}
     try:
@@ -56,7 +56,7 @@ def open_one(vmid: int, key: str, disk: Disk, drive: Drive) -> int:
 
 
 def close_all(opened: Mapping[str, int]) -> None:
-    """Close our copies after QEMU has got its own, or after its start has failed."""
+    """Close the daemon's descriptors once QEMU has inherited them or has failed to start."""
     for descriptor in opened.values():
         os.close(descriptor)
 
@@ -98,9 +98,10 @@ def with_obstacle(said: str, who: Identity | None) -> str:
 
 
 def obstacle(path: Path, uid: int) -> str:
-    """Returns a message that names the first part of ``path`` whose mode denies ``uid`` access, and the fix.
+    """Returns a message that explains why ``uid`` can't read ``path``, with the ``chmod`` that fixes it.
 
-    The message is empty if the modes allow the access. Ignores groups and access control lists.
+    The message names the first component of the path that denies access. It is empty if the modes allow the
+    access. Ignores groups and access control lists.
     """
     for each in (*reversed(path.parents), path):
         try:

@@ -41,11 +41,11 @@ class Drive:
     direct_io: bool = True
     """Whether the file supports O_DIRECT."""
     backing: Drive | None = None
-    """The base of a linked clone. It is explicit, so that QEMU never opens a path from an image's header."""
+    """The base of a linked clone. It is passed to QEMU, so that QEMU never trusts an image header's path."""
     handed: bool = False
     """Whether the daemon opens the file and passes the descriptor to QEMU (``descriptors.py``)."""
     size_bytes: int = 0
-    """The disk's size for the guest, if the raw volume is larger than that; 0 to use the whole volume."""
+    """The size to which QEMU limits a raw volume for the guest; 0 if the guest sees the whole volume."""
 
 
 def arguments(config: GuestConfig, drives: Mapping[str, Drive]) -> list[str]:
@@ -67,7 +67,7 @@ def arguments(config: GuestConfig, drives: Mapping[str, Drive]) -> list[str]:
 
 
 def node_name(disk: str) -> str:
-    """Returns the name of the block node that a disk's device has at first."""
+    """Returns the name of a disk's block node after a start, such as ``drive-scsi0``."""
     return f"drive-{disk}"
 
 
@@ -127,10 +127,10 @@ def _base(drive: Drive) -> dict[str, object]:
 
 
 def queues(config: GuestConfig) -> int | None:
-    """Returns the number of queues for virtio disks if CPUs can be plugged: one for each possible CPU.
+    """Returns the number of queues for virtio disks, or ``None`` for QEMU's default.
 
-    ``None`` means QEMU's default, which is the number of CPUs at the start. If CPUs were plugged later, this
-    number would differ on a migration's target.
+    The default is the number of CPUs at the start, which would differ on a migration's target after CPUs were
+    hot-plugged. So a guest with CPU hot-plug gets one queue for each possible CPU.
     """
     return config.cores * config.sockets if "cpu" in config.hotplug else None
 
@@ -160,7 +160,7 @@ def controllers(config: GuestConfig) -> Iterator[str]:
 
 
 def disk_device(config: GuestConfig, key: str, disk: Disk, has_medium: bool) -> str:
-    """Returns the device of a disk, which uses the node of ``blockdev``."""
+    """Returns the ``-device`` value for a disk. It refers to the block node that ``blockdev`` defines."""
     bus = key.rstrip("0123456789")
     number = int(key[len(bus) :])
     write_back, _, _ = _CACHE[disk.options.get("cache", "none")]
@@ -184,7 +184,7 @@ def disk_device(config: GuestConfig, key: str, disk: Disk, has_medium: bool) -> 
 
 
 def _told(disk: Disk) -> str:
-    """Returns the properties for the disk's identity and for its reaction to I/O errors of the host."""
+    """Returns the ``-device`` properties for a disk's identity (such as ``serial``) and error handling."""
     names = {name: disk.named(name) for name in ("serial", "model", "vendor", "product", "wwn")}
     errors = {name: disk.options.get(name, "") for name in ("rerror", "werror")}
     return "".join(f",{name}={value}" for name, value in (names | errors).items() if value)

@@ -35,7 +35,7 @@ class Uefi:
 
     @classmethod
     def of(cls, disk: Disk) -> Uefi:
-        """Returns the variant for an ``efidisk0``. Raises ``GuestConfigError`` if Debian has none."""
+        """Returns the OVMF variant for an ``efidisk0``. Raises ``GuestConfigError`` if Debian lacks it."""
         if disk.options.get("efitype", "2m") != "4m":
             raise GuestConfigError(
                 "efidisk0: efitype=2m is not supported, because Debian's OVMF only has the 4 MiB "
@@ -49,7 +49,7 @@ class Uefi:
 
     @classmethod
     def present(cls, config: GuestConfig, disk: Disk) -> Uefi:
-        """Like ``of``, for an existing ``efidisk0``. The error for ``efitype=2m`` says how to replace it."""
+        """Like ``of``, but for an existing ``efidisk0``: errors explain how to replace an outdated disk."""
         if disk.options.get("efitype", "2m") == "4m" or disk.volume is None:
             return cls.of(disk)
         keys = ",pre-enrolled-keys=1" if disk.flag("pre-enrolled-keys") else ""
@@ -62,12 +62,12 @@ class Uefi:
 
     @property
     def code(self) -> str:
-        """The file with the code."""
+        """The path of the firmware's code."""
         return str(OVMF / ("OVMF_CODE_4M.secboot.fd" if self.secure else "OVMF_CODE_4M.fd"))
 
     @property
     def variables(self) -> Path:
-        """The template for new variables."""
+        """The path of the file from which a new ``efidisk0`` is initialized."""
         return OVMF / ("OVMF_VARS_4M.ms.fd" if self.secure else "OVMF_VARS_4M.fd")
 
 

@@ -1,4 +1,4 @@
-"""Represents a running guest: its QEMU process and the QMP connection. ``starter`` starts and finds them.
+"""Represents a running guest: its QEMU process and the QMP connection. The module ``starter`` creates it.
 
 A guest is running as long as its process exists, even if QEMU does not answer (``RunningGuest.answers``).
 """
@@ -51,11 +51,11 @@ class RunningGuest:
         """The guest's swtpm, which ends together with QEMU."""
         self.status = "prelaunch"
         self.end_reason = ""
-        """Why QEMU ended, if this was requested or the guest shut itself down. Empty after a crash."""
+        """The reason for a requested stop or for the guest's own shutdown. Stays empty if QEMU crashes."""
         self.trouble = ""
-        """Why QEMU has paused the guest, such as a full storage, and what to do; empty if it has not."""
+        """The cause and remedy if QEMU has paused the guest after an I/O error; otherwise empty."""
         self.answers = asyncio.Event()
-        """Set while QEMU answers. While it does not, ``status`` is the last known one."""
+        """An event that is set while QEMU answers. While it is clear, ``status`` may be out of date."""
         self._tasks = {asyncio.create_task(keep_asking(self, address), name=f"heartbeat {self.vmid}")}
         if not monitor.closed.is_set():
             self.answers.set()
@@ -65,7 +65,7 @@ class RunningGuest:
         self._tasks.add(asyncio.create_task(self._follow(), name=f"guest {self.vmid}"))
 
     async def connected(self, monitor: Monitor) -> None:
-        """Use a new connection after the last one was lost, or if there was none. Raises like ``refresh``."""
+        """Switch to a new QMP connection, replacing a lost or missing one. Raises like ``refresh``."""
         self.monitor = monitor
         self._begin_following()
         await self.refresh()
@@ -89,7 +89,7 @@ class RunningGuest:
 
     @property
     def silence(self) -> str:
-        """The message about a QEMU that does not answer, with what to do."""
+        """The error message to show while QEMU does not answer. It advises running ``qm stop``."""
         pid, vmid = self.process.pid, self.vmid
         return f"VM {vmid}: QEMU (pid {pid}) is running but does not answer; run 'qm stop {vmid}' to stop it"
 
@@ -152,7 +152,7 @@ class RunningGuest:
                 process.detach()
 
     async def end_helpers(self) -> None:
-        """Wait until the guest's swtpm has ended after QEMU. Kills it after 3 s."""
+        """After QEMU has exited, wait up to 3 s for the guest's swtpm to exit too, then kill it."""
         if self.tpm is not None and not await self.tpm.wait(3.0):
             await self.tpm.kill()
 

@@ -3,7 +3,8 @@
     guest.answers.is_set()       false: QEMU runs, but does not answer
     await guest.answers.wait()   wait until it answers
 
-Only one query is pending at a time, and it has no deadline. So the answer itself shows that QEMU works again.
+Only one query is pending at a time, and it has no deadline. So when a hung QEMU recovers, its answer to that
+query reports the recovery at once.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ ASK_EVERY_S = 15.0
 SILENT_AFTER_S = 10.0
 """How long QEMU may take to answer before it counts as silent. A snapshot can block it for some seconds."""
 LOST_PAUSE_S = 5.0
-"""The pause after a lost connection or a failed attempt. QEMU closes its sockets before it ends."""
+"""How long to wait before reconnecting. QEMU may just be exiting, since it closes its sockets first."""
 _PATIENCE_S = 1e8
 
 
@@ -49,7 +50,7 @@ class NoMonitor(Monitor):
 
 
 async def keep_asking(guest: RunningGuest, address: str) -> None:
-    """Keep ``guest.answers`` up to date until the process ends. ``address`` is its QMP socket."""
+    """Keep ``guest.answers`` up to date until the process ends. ``address`` is the QMP socket's path."""
     loop = asyncio.get_running_loop()
     while not guest.process.ended.is_set():
         waiting = loop.call_later(SILENT_AFTER_S, guest.fell_silent)

@@ -1,8 +1,8 @@
 """Provides what a guest's QEMU needs from the host: a uid, network connections, and a systemd scope.
 
 ``SystemHostResources`` is for installed nodes. Each guest has its own uid, a systemd scope ``VMID.scope`` in
-``qemu.slice``, and taps in bridges. ``PlainHostResources`` is for ``kvorum serve`` and tests. QEMU runs as
-the caller's user, without systemd, and uses its own NAT instead of bridges.
+``qemu.slice``, and taps in bridges. ``PlainHostResources`` is for ``kvorum serve`` and tests. With that
+class, QEMU runs as the caller's user, without systemd, and uses its own NAT instead of bridges.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from dbus_fast import Variant
 
 HOST_UNIT = "pve-guests.service"
-"""The unit that shuts down the guests with their host. Units that are ordered before it stop later."""
+"""The systemd unit that stops the guests at host shutdown. Units ordered before it are stopped after it."""
 UID_BASE = 0x7000_0000
 """The first uid of guests. It is in an unassigned range, see systemd.io/UIDS-GIDS."""
 UID_COUNT = 0x7FFE_0000 - UID_BASE
@@ -39,11 +39,11 @@ LIMITS = ("cpulimit", "cpuunits")
 DEFAULT_WEIGHT = 100
 """The default ``CPUWeight`` of systemd."""
 BEHIND_WEIGHT = 10
-"""The weight of processes that must not slow down guests."""
+"""The ``CPUWeight`` and ``IOWeight`` of background processes that must not slow down guests."""
 
 
 def guest_uid(vmid: int) -> int:
-    """Returns the uid and gid of a guest's QEMU. They are the same on every node, for shared disks.
+    """Returns the uid (and gid) of a guest's QEMU. All nodes use the same one, because disks may be shared.
 
     Two guests have the same uid only if their ids differ by a multiple of 268,304,384.
     """
@@ -53,7 +53,7 @@ def guest_uid(vmid: int) -> int:
 def _vmid_of(uid: int, groups: str) -> int:
     """Returns a QEMU's VM id from the name of its scope, or from its uid if it has no scope yet.
 
-    The uid alone is not enough, because it repeats for large ids.
+    The scope is preferred, because guests with very large ids can have the same uid as other guests.
     """
     named = (int(vmid) for vmid in re.findall(r"/(\d+)\.scope\b", groups))
     return next((vmid for vmid in named if guest_uid(vmid) == uid), uid - UID_BASE)
@@ -64,7 +64,7 @@ class HostResources(ABC):
 
     @abstractmethod
     def identity(self, vmid: int) -> Identity | None:
-        """Returns the user that runs the guest's QEMU. ``None`` for our own user."""
+        """Returns the user that runs the guest's QEMU, or ``None`` if QEMU runs as the daemon's user."""
 
     @abstractmethod
     def bridge_exists(self, bridge: str) -> bool:
@@ -101,21 +101,23 @@ class HostResources(ABC):
         return
 
     def qemus(self) -> dict[int, int]:
-        """Returns the pid of each guest's QEMU on this node, by guest id, even if no record exists.
+        """Returns a mapping from VM id to QEMU's pid for this node, including guests without a run record.
 
-        Returns nothing if all guests run as the same user. Blocks.
+        The mapping is empty if all guests run as the same user, because QEMUs are found by their uids.
+        Blocks.
         """
         return {}
 
     def unlimited(self, config: GuestConfig) -> str:
-        """Returns which of the guest's limits this machine can't enforce, and why; empty if none."""
+        """Returns a warning about the guest's limits that this node can't enforce; empty if none."""
         wanted = [key for key in LIMITS if key in config.settings]
         return f"{' and '.join(wanted)} need a node with systemd" if wanted else ""
 
     def own_volume(self, vmid: int, volume: VolumeId, path: Path) -> None:
         """Make the guest's QEMU the owner of a volume's file. Raises ``GuestError`` for a foreign volume.
 
-        The name of the volume decides, whatever the guest's configuration says.
+        A volume is foreign unless its name contains the guest's id. The guest's configuration is not
+        consulted.
         """
         if owner(volume) != vmid:
             raise GuestError(f"'{volume}' does not belong to VM {vmid}, so its file is not given to it")
@@ -158,7 +160,7 @@ class SystemHostResources(HostResources):
     def __init__(self, systemd: Systemd) -> None:
         self._systemd = systemd
         self._one_way = False
-        """Whether the kernel can't limit what guests send. Known after the first card with a rate."""
+        """Whether rate limits apply only to what guests receive. Detected when a limited card is opened."""
 
     def identity(self, vmid: int) -> Identity | None:
         uid = guest_uid(vmid)
@@ -252,7 +254,7 @@ def _controllers(root: Path = Path("/sys/fs/cgroup")) -> frozenset[str]:
 
 
 def close_links(links: dict[str, Link]) -> None:
-    """Close our copies of the descriptors after QEMU has got its own, or after its start has failed."""
+    """Close the daemon's tap descriptors once QEMU has its own copies or has failed to start."""
     for link in links.values():
         for descriptor in (*link.fds, *link.vhost_fds):
             os.close(descriptor)

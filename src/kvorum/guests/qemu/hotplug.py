@@ -1,8 +1,8 @@
 """Changes the devices of a running guest. ``apply_modes`` decides which changes are possible.
 
 A plugged device gets the same name and address as in a new command line, because a migration's target builds
-the machine from the configuration. So a device can't be plugged if a new command line would give it another
-bus.
+the machine from the configuration. So a device can't be hot-plugged if it needs a PCI bridge that the running
+machine doesn't have.
 """
 
 from __future__ import annotations
@@ -64,10 +64,10 @@ _SWITCHES = frozenset({"mq"})
 
 
 class Hotplug:
-    """Changes one running guest. If a method raises ``KvorumError``, QEMU is as it was before.
+    """Hot-plugs and unplugs one guest's devices. A method that raises ``KvorumError`` leaves QEMU unchanged.
 
-    After ``RemovalRequested``, the guest may still release the device later. The same change can then be made
-    again, and continues where it had stopped.
+    After ``RemovalRequested``, the guest may still release the device later. The caller can then repeat the
+    change, which continues where it stopped.
     """
 
     def __init__(self, starter: QemuStarter, guest: RunningGuest) -> None:
@@ -77,7 +77,10 @@ class Hotplug:
         self._catching_up = ""
 
     async def change(self, now: GuestConfig, then: GuestConfig, key: str) -> None:
-        """Apply one changed setting for which ``way`` returns ``PLUG``."""
+        """Change the setting ``key`` from its value in ``now`` to its value in ``then``.
+
+        Call this only for changes for which ``way`` returns ``PLUG``.
+        """
         if key in LIMITS:
             await self._starter.resources.limit(then)
         elif key == "affinity":
@@ -99,7 +102,7 @@ class Hotplug:
             await self._disk(now, then, key)
 
     async def lost(self, config: GuestConfig) -> set[str]:
-        """Returns the settings whose devices are fully or partly missing, because the guest released them."""
+        """Returns the keys of the settings whose devices the guest has released, fully or in part."""
         present = await self._devices()
         keys = {*config.nics, *config.bus_disks, *config.host_usbs}
         found = {key for key in keys if key not in present}
@@ -110,7 +113,7 @@ class Hotplug:
         return found
 
     async def clean(self, key: str) -> None:
-        """Remove the back end of a device that the guest has released and that no setting names any more."""
+        """Remove the back end of a device that the guest has released and that is no longer configured."""
         if key in await self._devices():
             return
         if key.startswith("net"):
@@ -126,8 +129,8 @@ class Hotplug:
     async def catch_up(self, now: GuestConfig, then: GuestConfig, key: str) -> None:
         """Make QEMU match ``then`` after the guest has released a device later than the deadline.
 
-        If this fails, plugs the devices of ``now`` again as far as possible, and raises ``KvorumError``. If
-        the daemon dies meanwhile, the next one completes the change.
+        If this fails, restores the devices of the old configuration ``now`` as far as possible, and raises
+        ``KvorumError``. If the daemon dies meanwhile, the next one completes the change.
         """
         self._catching_up = key
         try:
@@ -151,7 +154,7 @@ class Hotplug:
 
     @contextlib.contextmanager
     def _leaving(self, key: str) -> Iterator[None]:
-        """Record, also for later daemons, that the guest was asked to release a device."""
+        """Record in ``RunRecord.leaving`` that the ``with`` block asks the guest to release a device."""
         self._note(key, True)
         try:
             yield
@@ -171,7 +174,7 @@ class Hotplug:
 
     @contextlib.asynccontextmanager
     async def _bringing(self, controllers: Iterable[str]) -> AsyncIterator[None]:
-        """Plug the missing controllers before the block. If the block fails, remove them again.
+        """Plug the missing controllers on entry, and unplug them again if the ``with`` block fails.
 
         If the guest does not release such a controller, raises a ``GuestError`` that also names the
         controller. The controller then stays, and the next plugged device uses it.
@@ -197,14 +200,14 @@ class Hotplug:
             raise
 
     async def _take_out(self, key: str) -> None:
-        """Remove a device after its plugging has failed. QEMU may have plugged it after the deadline."""
+        """Unplug a device after a failed hot-plug, because QEMU may have added it despite the error."""
         with contextlib.suppress(GuestError):
             if key in await self._devices():
                 with self._leaving(key):
                     await unplug(self._monitor, key)
 
     async def _devices(self) -> set[str]:
-        """Returns the names of all devices in QEMU that have one."""
+        """Returns the ids of QEMU's devices. Devices without an id are left out."""
         found = await self._monitor.execute("qom-list", {"path": "/machine/peripheral"})
         return {str(entry["name"]) for entry in found}
 
@@ -254,7 +257,7 @@ class Hotplug:
             raise
 
     async def _end_thread(self, thread: str | None) -> None:
-        """End the thread of a disk that is gone, if it had one."""
+        """Remove the I/O thread of an unplugged disk. Does nothing if the disk had no such thread."""
         if thread is not None and await self._has_thread(thread):
             await remove(self._monitor, "object-del", {"id": thread})
 
@@ -299,7 +302,7 @@ class Hotplug:
                     raise
 
     async def _forget(self, key: str) -> None:
-        """Close a drive's file, if it has one."""
+        """Have QEMU close a drive's file by removing its block nodes, if there are any."""
         present = await block_nodes.present(self._monitor)
         for name in block_nodes.names(key):
             if name in present:
@@ -373,14 +376,14 @@ class Hotplug:
             raise
 
     async def _drop_descriptor(self, key: str) -> None:
-        """Have QEMU close its descriptor of a USB device. It may have done so already."""
+        """Have QEMU close its descriptor of a USB device. Does nothing if it is already closed."""
         with contextlib.suppress(QmpError):
             await self._monitor.execute("remove-fd", {"fdset-id": usb.fd_set(key)})
 
 
 @contextlib.asynccontextmanager
 async def _or_back(again: Callable[[], Awaitable[None] | None]) -> AsyncIterator[None]:
-    """If the block fails to plug a device, plug the former one with ``again``, and raise the error."""
+    """If the ``with`` block fails, call ``again`` to plug the previous device back in, and re-raise."""
     try:
         yield
     except BaseException:

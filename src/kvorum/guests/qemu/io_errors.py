@@ -34,7 +34,7 @@ def found(config: GuestConfig, devices: Sequence[Mapping[str, Any]]) -> str:
 
 
 def _disk(config: GuestConfig, node: str, path: str) -> str:
-    """Returns the disk that a block node or a device's path belongs to; empty if there is none."""
+    """Returns the key of the disk with this block node or device path; empty if there is no such disk."""
     parts = path.split("/")
     return next((key for key in config.disks if node in names(key) or key in parts), "")
 

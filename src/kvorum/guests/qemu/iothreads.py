@@ -10,7 +10,7 @@ from kvorum.guests.config import GuestConfig
 
 
 def thread_of(config: GuestConfig, key: str) -> str | None:
-    """Returns the name of the thread that serves a disk. ``None`` if QEMU's main loop does."""
+    """Returns the name of a disk's I/O thread, or ``None`` if QEMU's main loop handles the disk."""
     disk = config.disks.get(key)
     if disk is None or not disk.flag("iothread"):
         return None
@@ -19,7 +19,7 @@ def thread_of(config: GuestConfig, key: str) -> str | None:
 
 
 def thread_name(key: str) -> str:
-    """Returns the name that a disk's thread has, if the disk has one."""
+    """Returns the name for a disk's I/O thread, without checking whether the disk has such a thread."""
     return f"iothread-virtio{key}" if key.startswith("scsi") else f"iothread-{key}"
 
 

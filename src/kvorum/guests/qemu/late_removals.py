@@ -38,7 +38,7 @@ class LateRemovals:
         task.add_done_callback(self._following.discard)
 
     async def close(self) -> None:
-        """Stop following. The next daemon continues."""
+        """Stop watching the guests. The next daemon applies any changes that are still pending."""
         tasks = list(self._following)
         for task in tasks:
             task.cancel()
@@ -55,7 +55,7 @@ class LateRemovals:
                 return  # otherwise only the connection was lost, and there will be another
 
     async def _catch_up(self, guest: RunningGuest) -> None:
-        """Apply the pending changes. Retries after errors: another operation may hold the guest."""
+        """Apply the pending changes. Retries after errors, such as another operation using the guest."""
         told = ""
         while self._manager.running(guest.vmid) is guest:
             async for membership in self._manager.store.watch_membership():

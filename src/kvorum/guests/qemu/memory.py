@@ -31,14 +31,14 @@ class Dimm:
 
     @property
     def name(self) -> str:
-        """The name of the device. The memory behind it is named ``mem-`` plus this name."""
+        """The device's id, such as ``dimm0``. The id of its memory back end is then ``mem-dimm0``."""
         return f"dimm{self.number}"
 
 
 def dimms(config: GuestConfig) -> tuple[Dimm, ...]:
     """Returns the DIMMs of a guest; none without ``hotplug: memory``.
 
-    Raises ``GuestConfigError`` if DIMMs can't provide the amount.
+    Raises ``GuestConfigError`` if the fixed DIMM sizes don't add up to the configured memory.
     """
     if "memory" not in config.hotplug:
         return ()

@@ -14,7 +14,7 @@ from kvorum.guests.qemu import spice
 WATCHDOG, RNG, AUDIO, VIOMMU = "0x4", "0x10", "0x11", "0x9"
 """Addresses on pci.0. The IOMMU is on pcie.0."""
 TPM = "tpm"
-"""The socket that connects QEMU to the guest's swtpm."""
+"""The id of the character device that connects QEMU to the guest's swtpm."""
 TPM_BYTES = 4 << 20
 
 
@@ -32,7 +32,7 @@ def iommu(config: GuestConfig, kind: str) -> list[str]:
 
 
 def peripherals(config: GuestConfig, tpm_fd: int | None) -> list[str]:
-    """Returns the arguments for all these devices."""
+    """Returns the arguments for the watchdog, random number generator, sound card, TPM and agent ports."""
     return [*_watchdog(config), *_rng(config), *_audio(config), *_tpm(config, tpm_fd), *_agents(config)]
 
 
@@ -81,7 +81,7 @@ def _tpm(config: GuestConfig, fd: int | None) -> Iterator[str]:
 
 
 def _agents(config: GuestConfig) -> Iterator[str]:
-    """Returns the ports of the agents that share clipboard, screens and folders with VNC or SPICE clients."""
+    """Returns the arguments for the ports that share clipboard, screens and folders with the viewer."""
     if not (config.vga.clipboard or spice.wanted(config)):
         return
     if not (config.agent.enabled and config.agent.type == "virtio"):

@@ -1,7 +1,8 @@
 """Changes the number of CPUs and the memory of a running guest.
 
-CPUs are plugged in QEMU's own order, and memory in DIMMs of fixed sizes (``memory.py``). So after any changes
-the guest has the same devices as with a new command line, which a migration's target uses.
+CPUs are plugged in QEMU's own order, and memory in DIMMs of fixed sizes (``memory.py``). So after any
+sequence of changes, the guest has the same devices as after a fresh start. A migration depends on this,
+because its target starts a fresh QEMU.
 """
 
 from __future__ import annotations
@@ -23,11 +24,11 @@ _ABSENT = ("not found", "Failed to find")
 
 
 async def unplug(monitor: Monitor, device: str) -> None:
-    """Ask the guest to release a device, and wait for it. ``device`` is its name or its path in QEMU.
+    """Ask the guest to release a device, and wait for it. ``device`` is a QEMU id or QOM path.
 
     Does nothing if QEMU has no such device. Raises ``GuestError`` if the guest refuses. Raises
-    ``RemovalRequested`` if it does not react in time: ``device_del`` can't be withdrawn, and a reset of the
-    guest completes it (QEMU's QMP reference).
+    ``RemovalRequested`` if the guest does not react in time. The request then stays pending, because
+    ``device_del`` can't be withdrawn, and the guest's next reset completes it (QEMU's QMP reference).
     """
     async with monitor.listen("DEVICE_DELETED", *_REFUSED) as events:
         try:
@@ -67,7 +68,10 @@ async def remove(monitor: Monitor, command: str, arguments: dict[str, object]) -
 
 
 async def change_cpus(monitor: Monitor, wanted: int, accelerator: str) -> None:
-    """Change the number of CPUs. Raises ``GuestError`` if the guest keeps one; then nothing changes."""
+    """Change the number of CPUs.
+
+    If the guest doesn't release a CPU, restores the previous number and raises ``GuestError``.
+    """
     slots = await _cpu_slots(monitor)
     had = sum("qom-path" in slot for slot in slots)
     if not 1 <= wanted <= len(slots):
@@ -120,7 +124,7 @@ def _place(slot: dict[str, object]) -> tuple[int, ...]:
 async def change_memory(monitor: Monitor, now: GuestConfig, then: GuestConfig) -> None:
     """Change the guest's memory from that of ``now`` to that of ``then``.
 
-    Raises ``GuestError`` if the guest keeps a DIMM; the memory is unchanged then.
+    If the guest doesn't release a DIMM, restores the previous amount and raises ``GuestError``.
     """
     before, after = dimms(now), dimms(then)
     done: list[Dimm] = []
@@ -139,7 +143,7 @@ async def change_memory(monitor: Monitor, now: GuestConfig, then: GuestConfig) -
 
 
 async def bring_memory_back(monitor: Monitor, config: GuestConfig, present: Container[str]) -> None:
-    """Plug the DIMMs that the guest has released although ``config`` has them. Raises ``GuestError``."""
+    """Plug the DIMMs again that ``config`` requires but the guest has released. Raises ``GuestError``."""
     for dimm in dimms(config):
         if dimm.name not in present:
             await remove(monitor, "object-del", {"id": f"mem-{dimm.name}"})

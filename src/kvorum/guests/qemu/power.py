@@ -12,10 +12,10 @@ from kvorum.guests.qemu.guest import RunningGuest
 log = logging.getLogger(__name__)
 
 AGENT_SHARE = 0.5
-"""The fraction of the time limit that the agent gets. After that, the power button is pressed."""
+"""The fraction of the timeout allowed for a shutdown by the agent, before the power button is pressed."""
 
 END_S = 1.0
-"""The longest time between the end of QEMU's connections and the end of its process."""
+"""How long QEMU's process may take to exit after it has closed its connections."""
 
 
 async def switch_off(guest: RunningGuest, agent: AgentChannel | None, timeout_s: float) -> bool:

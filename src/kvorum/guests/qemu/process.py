@@ -1,8 +1,8 @@
 """Starts and watches QEMU processes.
 
-A process runs with the guest's own uid, a pidfd reports its end, and a file keeps its last output. It
-continues to run when the daemon ends. A later daemon attaches to it by pid and start time, and also gets a
-pidfd.
+Each process runs with its guest's uid and writes its output to a log file. The daemon notices its exit
+through a pidfd. The process keeps running when the daemon exits. A restarted daemon finds the process by pid
+and start time, and opens a new pidfd.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class Process:
         self.pid = pid
         self.ended = asyncio.Event()
         self.status: int | None = None
-        """The exit status, as in ``Popen.returncode``. Stays ``None`` if an earlier daemon started it."""
+        """The exit status, as in ``Popen.returncode``. Always ``None`` for an earlier daemon's process."""
         self._pidfd = pidfd
         self._log = log
         asyncio.get_running_loop().add_reader(pidfd, self._exited)
@@ -136,7 +136,7 @@ def state(pid: int) -> str:
 
 
 def of_users(first: int, last: int, name: str) -> dict[int, int]:
-    """Returns the uid, by pid, of each process whose uid is between ``first`` and ``last``.
+    """Returns a mapping from pid to uid for the processes with a uid from ``first`` to ``last``.
 
     Only processes whose program's name begins with ``name`` count.
     """
@@ -174,11 +174,12 @@ def bind(pid: int, cpus: Iterable[int]) -> None:
 
 
 def left_over(proc: Path = Path("/proc"), own: int = 0) -> list[int]:
-    """Returns the processes in our own systemd service that a killed daemon has left there.
+    """Returns the pids of the processes that a killed daemon has left in this daemon's systemd service.
 
-    A guest's QEMU is moved from the service to its own scope before the guest runs. So none of these is a
-    running guest. Returns nothing if we are not in a service. ``own`` is our pid; 0 means ``os.getpid()``.
-    Call this before we start any child process.
+    A guest's QEMU is moved from the service to its own scope before the guest runs. So none of these
+    processes is a running guest. The list is empty if the daemon doesn't run as a service. ``own`` is the
+    daemon's pid; 0 means ``os.getpid()``. Call this before starting any child process, which would be listed
+    too.
     """
     own = own or os.getpid()
     ours = (proc / str(own) / "cgroup").read_text()
@@ -216,7 +217,8 @@ def last_output(log: Path) -> str:
 def _as_user(identity: Identity | None) -> list[str]:
     """Returns the ``setpriv`` prefix that runs a program as another user.
 
-    ``Popen`` can do this too, but it would have to fork the daemon, which stalls all the daemon's threads.
+    ``Popen`` can change the user too, but for that it would have to fork the daemon, which stalls all the
+    daemon's threads.
     """
     if identity is None:
         return []

@@ -5,8 +5,8 @@ A command returns QEMU's answer, or raises ``QmpRefused``, ``QmpLost`` or ``QmpL
 anything that such a late command has added, such as a device, is removed again.
 
 Every disconnect is handled in the same way, whether QEMU ended, an error occurred or ``close`` was called:
-``closed`` is set, and all waiting callers get ``QmpLost``. Events have the time of their arrival, for
-measurements.
+``closed`` is set, and all waiting callers get ``QmpLost``. Each event carries its arrival time, so that
+callers can measure durations such as a migration's downtime.
 """
 
 from __future__ import annotations
@@ -31,7 +31,10 @@ log = logging.getLogger(__name__)
 
 DEADLINE_S = 10.0
 PATIENCE_S = 30.0
-"""How long later commands may wait after a command has timed out. They often clean up after that command."""
+"""After a command has timed out, the deadlines of later commands are extended to this many seconds.
+
+The seconds count from that timeout. The later commands often clean up after the one that timed out.
+"""
 MOST_UNANSWERED = 6
 """The maximum number of commands in flight, not counting out-of-band ones.
 
@@ -46,7 +49,11 @@ _TAKEN_BACK_BY: Mapping[str, tuple[str, str, str]] = {
     "getfd": ("closefd", "fdname", "fdname"),
     "add-fd": ("remove-fd", "fdset-id", "fdset-id"),
 }
-"""Commands that add something, each with the command that removes it and the names of their id arguments."""
+"""The undo commands for commands that add something to QEMU.
+
+Each value contains the undo command, the name of its id argument, and the name of the id in the original
+command or its answer.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,7 +96,7 @@ class Subscription:
 
 
 class _Client(QMPClient):
-    """A client that does not format every message for a log that nobody reads."""
+    """A QMP client without the debug logging of ``qemu.qmp``, which would format every message."""
 
     def _cb_outbound(self, msg: Message) -> Message:
         return msg
@@ -121,7 +128,7 @@ class Monitor:
     async def connect(cls, name: str, address: str, deadline_s: float = DEADLINE_S) -> Monitor:
         """Connect to QEMU's socket and negotiate. Raises ``QmpLost`` or ``QmpLate``.
 
-        The socket may exist before QEMU serves it. Then this waits for QEMU's greeting.
+        The socket may exist before QEMU serves it. In that case, the call waits for QEMU's greeting.
         """
         monitor = cls(name)
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -179,8 +186,8 @@ class Monitor:
     async def give(self, descriptor: int, command: str, arguments: Mapping[str, object]) -> Any:
         """Pass a descriptor to QEMU with a command (``getfd``, ``add-fd``). Our copy stays open.
 
-        QEMU keeps only the last descriptor that it received. So they are passed one at a time, and none while
-        QEMU may still take an earlier one. Raises like ``execute``.
+        QEMU keeps only the last descriptor that it received. So descriptors are passed one at a time, and the
+        call fails while an earlier ``getfd`` or ``add-fd`` is still unanswered. Raises like ``execute``.
         """
         async with self._giving:
             if {"getfd", "add-fd"} & set(self._late.values()):
@@ -226,7 +233,7 @@ class Monitor:
         return answer
 
     def _await_late(self, answer: asyncio.Task[Any], command: str, arguments: Mapping[str, object]) -> None:
-        """Remove what QEMU adds after the deadline: the caller has already got an error, or is gone."""
+        """Watch an unanswered command whose caller has given up. If it adds something later, undo that."""
 
         def came(answer: asyncio.Task[Any]) -> None:
             del self._late[answer]

@@ -30,7 +30,7 @@ _MAX_SOCKET_PATH = 107
 
 
 class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """What a later daemon must know about a running guest."""
+    """The record of a running guest in ``VMID.json``, from which a restarted daemon attaches to it."""
 
     vmid: int
     pid: int
@@ -45,12 +45,12 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     incoming: bool = False
     """Whether QEMU waits for an incoming migration. The guest still belongs to the source node."""
     tpm_pid: int = 0
-    """The pid of its swtpm; 0 if it has none."""
+    """The pid of the guest's swtpm; 0 if the guest has no TPM."""
     tpm_started: int = 0
     standing: bool = False
-    """Whether an operation such as a snapshot pauses the guest briefly. The guest must always be resumed."""
+    """Whether an operation such as a snapshot may have paused the guest, which must then be resumed."""
     leaving: tuple[str, ...] = ()
-    """Settings whose devices the guest was asked to release, and may still release."""
+    """The keys of devices that the guest was asked to release and has not released yet, such as ``net0``."""
 
 
 def found_record(vmid: int, pid: int) -> RunRecord:
@@ -88,7 +88,7 @@ class RunFiles:
         self.directory.mkdir(parents=True, exist_ok=True, mode=0o755)
 
     def listen(self, vmid: int, names: Iterable[str]) -> dict[str, socket.socket]:
-        """Create listening sockets. Replaces those of a dead QEMU. The caller closes them."""
+        """Create listening sockets, replacing stale ones. Returns them by name; the caller closes them."""
         sockets: dict[str, socket.socket] = {}
         try:
             for name in names:
@@ -115,7 +115,7 @@ class RunFiles:
             draft.replace(path)
 
     def read(self, vmid: int) -> RunRecord | None:
-        """Returns the record of a guest if its process is running."""
+        """Returns a guest's record, or ``None`` if it can't be read or the guest's QEMU has exited."""
         try:
             record = msgspec.json.decode(self.path(vmid, "json").read_bytes(), type=RunRecord)
         except (OSError, msgspec.MsgspecError):

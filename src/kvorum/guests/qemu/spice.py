@@ -1,4 +1,4 @@
-"""Builds QEMU's arguments for SPICE displays, which guests with a ``vga`` of type qxl have.
+"""Builds QEMU's arguments for SPICE displays. A guest has such a display if its ``vga`` type is qxl.
 
 QEMU's SPICE server does not listen on a port (``port=0``). A daemon checks the client's password and passes
 each connection to QEMU by QMP, so QEMU itself needs no password. Debian has QEMU's SPICE support in a
@@ -26,7 +26,7 @@ def wanted(config: GuestConfig) -> bool:
 
 
 def server(config: GuestConfig, available: bool) -> list[str]:
-    """Returns the arguments for the SPICE server. Raises ``GuestConfigError`` if QEMU has none."""
+    """Returns the arguments for the SPICE server. Raises ``GuestConfigError`` if QEMU lacks SPICE support."""
     if not wanted(config):
         _refuse_parts(config)
         return []
@@ -57,7 +57,7 @@ def screens(config: GuestConfig) -> Iterator[str]:
 
 
 def channels(config: GuestConfig) -> Iterator[str]:
-    """Returns the channels to the client besides the display: the agent's port and a shared folder."""
+    """Returns QEMU's arguments for the SPICE agent's port and for folder sharing."""
     if not wanted(config):
         return
     if not config.vga.clipboard:  # otherwise VNC clients use the agent's port
@@ -69,7 +69,7 @@ def channels(config: GuestConfig) -> Iterator[str]:
 
 
 def redirected_usb(key: str, port: int) -> Iterator[str]:
-    """Returns the device for a USB device that is plugged into the client's computer."""
+    """Returns QEMU's arguments for redirecting a USB device from the SPICE client's computer to the guest."""
     yield from ("-chardev", f"spicevmc,id={key}-redir,name=usbredir")
     yield from ("-device", f"usb-redir,id={key},chardev={key}-redir,bus=xhci.0,port={port}")
 

@@ -1,6 +1,6 @@
 """Starts guests' QEMU processes on this node, and attaches to those that an earlier daemon started.
 
-``commandline`` builds the arguments. ``guest`` has the running guest.
+The module ``commandline`` builds QEMU's arguments, and the module ``guest`` represents a running guest.
 """
 
 from __future__ import annotations
@@ -49,7 +49,8 @@ READY_DEADLINE_S = 30.0
 ATTACH_DEADLINE_S = 1.0
 """How long a starting daemon waits for one QEMU to answer.
 
-It is short because the HA agent only starts afterwards, while the watchdog is already active.
+The deadline is short because the HA agent starts only after the daemon has attached to all guests, and the
+watchdog is already active during that time.
 """
 
 
@@ -92,15 +93,16 @@ class QemuStarter:
         sizes: Mapping[str, int] = MappingProxyType({}),
         announcer: Announcer | None = None,
     ) -> RunningGuest:
-        """Start the guest's QEMU, with the guest paused. After an error, nothing is left.
+        """Start the guest's QEMU, with the guest paused. Cleans up completely after an error.
 
         With ``only_disks``, QEMU only serves the guest's volumes, and the guest never runs in it. ``source``
-        is the node from which the guest migrates. ``sizes`` are the sizes of its drives on that node, by key.
-        ``announcer`` gets the guest's taps; the caller closes it, also after an error.
+        is the node from which the guest migrates. ``sizes`` maps drive keys to the drives' sizes on that
+        node. ``announcer`` is given the guest's taps; the caller must close the announcer, even after an
+        error.
 
         A guest has only one QEMU. Starting another fails while one runs on this node or on any node except
-        ``source``. Raises ``StartFailed`` with QEMU's last output, or the ``KvorumError`` that tells what is
-        missing.
+        ``source``. Raises ``StartFailed`` with QEMU's last output, or another ``KvorumError`` if something
+        that the guest needs is missing.
         """
         await self._check_alone(config.vmid, source)
         if config.template:
@@ -187,7 +189,7 @@ class QemuStarter:
     async def attach(self, config: GuestConfig) -> RunningGuest | None:
         """Attach to a QEMU that an earlier daemon started. Returns ``None`` if none is running.
 
-        Also attaches to one that does not answer, see ``RunningGuest.answers``.
+        Attaches even if QEMU does not answer; see ``RunningGuest.answers``.
         """
         record = self.files.read(config.vmid)
         if record is None:
@@ -215,7 +217,7 @@ class QemuStarter:
         return guest
 
     def note(self, guest: RunningGuest, record: RunRecord) -> None:
-        """Replace the record of a guest, which a later daemon reads."""
+        """Replace a guest's run record, both in memory and in the file that a restarted daemon reads."""
         guest.record = record
         self.files.write(record)
 
@@ -342,7 +344,7 @@ class QemuStarter:
             raise QmpRefused(said, error.kind) from error
 
     async def drive_of_base(self, vmid: int, key: str, base: VolumeId) -> Drive:
-        """Prepare the base of a linked clone's disk, which nobody may write. Raises ``GuestError``."""
+        """Prepare the read-only base volume of a linked clone's disk. Raises ``GuestError``."""
         kind = self.storages.of(base)
         path = kind.path(base)
         direct = await asyncio.to_thread(_direct_io, path, kind.format(base))
@@ -377,7 +379,7 @@ def _how_to_convert(vmid: int, key: str, disk: Disk, volume: VolumeId) -> str:
 
 
 def _smaller(path: Path, key: str, size_bytes: int) -> int:
-    """Returns the disk's size for the guest if the raw volume is larger than that, else 0. Blocks."""
+    """Returns the size to which QEMU must limit a raw volume, or 0 if the guest sees all of it. Blocks."""
     with path.open("rb") as file:
         whole = file.seek(0, os.SEEK_END)
     seen = seen_bytes(key, size_bytes or whole)

@@ -30,13 +30,16 @@ def arguments(disk: Disk, state: str, control_fd: int) -> list[str]:
 
 @contextmanager
 def line() -> Iterator[tuple[socket.socket, socket.socket]]:
-    """Create connected sockets for QEMU and swtpm. Closes our copies after the block, so swtpm can exit."""
+    """Yield a socket pair that connects QEMU and swtpm.
+
+    Closes the daemon's copies afterwards, because they would keep swtpm from noticing QEMU's exit.
+    """
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_STREAM)
     with ours, theirs:
         yield ours, theirs
 
 
 async def start(disk: Disk, state: str, control: socket.socket, log: Path, who: Identity | None) -> Process:
-    """Start a guest's swtpm. Raises ``StartFailed`` if it is not installed."""
+    """Start a guest's swtpm. Raises ``StartFailed`` if swtpm is not installed."""
     words = arguments(disk, state, control.fileno())
     return await Process.start(words, [control.fileno()], log, who)

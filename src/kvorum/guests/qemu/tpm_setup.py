@@ -1,8 +1,8 @@
-"""Creates the endorsement keys and certificates of a new TPM, which identify it in attestation.
+"""Creates the endorsement keys and certificates of a new TPM, which identify the TPM in attestation.
 
 swtpm_setup(8) from Debian's package swtpm-tools writes them into the TPM's volume before the guest's first
-start. A small certificate authority of this node signs them. Without the package the TPM works too, except
-for attestation, which needs the certificates.
+start. A small certificate authority on this node signs the certificates. If the package is not installed, the
+TPM still works, but can't be used for attestation.
 """
 
 from __future__ import annotations

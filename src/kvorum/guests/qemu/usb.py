@@ -18,7 +18,7 @@ from kvorum.guests.qemu.spice import redirected_usb
 
 CONTROLLER_ID = "xhci"
 CONTROLLER = f"qemu-xhci,id={CONTROLLER_ID},bus=pci.0,addr=0x1b,p2=15,p3=15"
-"""The controller has a port for every ``usbN``, both for USB 2 and USB 3."""
+"""The ``-device`` value of the controller. It has a USB 2 and a USB 3 port for every ``usbN``."""
 FIRST_SET = 900
 """The number of the first device's fd set. QEMU itself assigns numbers from 0."""
 
@@ -47,7 +47,7 @@ def open_one(key: str, usb: Usb, sysfs: Path = Path("/sys"), devices: Path = Pat
 
 
 def close_all(opened: Mapping[str, int]) -> None:
-    """Close our copies after QEMU has got its own, or after its start has failed."""
+    """Close the daemon's descriptors once QEMU has inherited them or has failed to start."""
     for descriptor in opened.values():
         os.close(descriptor)
 
@@ -92,7 +92,7 @@ def arguments(config: GuestConfig, opened: Mapping[str, int]) -> Iterator[str]:
 
 
 def device(key: str) -> str:
-    """Returns the device with its port and its fd set."""
+    """Returns the ``-device`` value that passes a USB device of the host to the guest."""
     return f"usb-host,id={key},bus=xhci.0,port={int(key[3:]) + 1},hostdevice=/dev/fdset/{fd_set(key)}"
 
 

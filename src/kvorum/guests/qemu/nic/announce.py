@@ -1,8 +1,8 @@
 """Announces a migrating guest's MAC addresses from the target node, earlier than the target's QEMU can.
 
-Switches send a guest's frames to the source until they see its address at the target, and the source drops
-them. QEMU announces the address only when it has loaded the last memory and all devices. Frames that reach
-the target earlier wait in the tap, and the guest answers them when it runs.
+Switches keep sending a guest's frames to the source, which drops them, until they see the guest's MAC address
+at the target. QEMU announces the address only after it has loaded all memory and devices. With the earlier
+announcement, the frames queue up in the target's tap instead, and the guest answers them once it runs.
 """
 
 from __future__ import annotations
@@ -20,9 +20,10 @@ from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.nic.arguments import Link
 
 REPEAT_AFTER_S = 0.4
-"""The delay before the repeated announcement, which also makes work for the guest's network driver.
+"""The delay before ``repeat`` announces the addresses again.
 
-The delay lets the guest first answer the frames that have waited in the tap.
+That announcement keeps the guest's network driver busy, so the guest should first answer the frames that have
+queued up in the tap.
 """
 _TUNGETVNETHDRSZ = 0x800454D7  # linux/if_tun.h
 _BROADCAST = b"\xff" * 6
@@ -38,11 +39,11 @@ def announcement(mac: str) -> bytes:
 
 
 class Announcer:
-    """Holds the taps of one guest until ``announce`` or ``close``. A tap exists as long as it is held."""
+    """Announces one guest's MAC addresses. Keeps the guest's taps open until ``announce`` or ``close``."""
 
     def __init__(self) -> None:
         self._taps: dict[int, str] = {}
-        """The address of each card, by a descriptor of its tap."""
+        """Maps the descriptor of each tap to the MAC address of its network card."""
 
     def hold(self, nics: Mapping[str, Nic], links: Mapping[str, Link]) -> None:
         """Keep a descriptor of each connected card's tap."""
@@ -51,7 +52,7 @@ class Announcer:
                 self._taps[os.dup(link.fds[0])] = nics[key].mac
 
     def announce(self) -> None:
-        """Send one frame from each card, and release the taps. Ignores errors: QEMU announces them too."""
+        """Send one frame from each card, and close the taps. Ignores errors, since QEMU announces too."""
         for tap, mac in self._taps.items():
             with contextlib.suppress(OSError):
                 (header_bytes,) = struct.unpack("i", fcntl.ioctl(tap, _TUNGETVNETHDRSZ, bytes(4)))
@@ -65,7 +66,7 @@ class Announcer:
 
 
 async def repeat(guest: RunningGuest) -> None:
-    """Have QEMU and the guest announce the cards again, in case the guest resumed after QEMU's last round."""
+    """Announce the MAC addresses again, in case QEMU's own announcements ended before the guest resumed."""
     if any(nic.bridge for nic in guest.config.nics.values()):
         await asyncio.sleep(REPEAT_AFTER_S)
         with contextlib.suppress(GuestError):

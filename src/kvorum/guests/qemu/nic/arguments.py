@@ -14,7 +14,7 @@ _ISA = ((0x300, 9), (0x320, 10), (0x340, 11), (0x360, 3), (0x280, 4), (0x380, 5)
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """The host's side of a network card: the descriptors of a tap. Without any, QEMU's own NAT is used."""
+    """The host's side of a network card: a tap's descriptors. If there are none, QEMU's own NAT is used."""
 
     fds: tuple[int, ...] = ()
     """The tap's descriptors, one for each queue."""
@@ -40,7 +40,7 @@ def arguments(config: GuestConfig, links: Mapping[str, Link]) -> list[str]:
 
 
 def nic_device(key: str, nic: Nic, link: Link) -> str:
-    """Returns the device of a network card. It uses the back end with the same name."""
+    """Returns the ``-device`` value for a network card. The card and its back end have the id ``key``."""
     number = int(key[3:])
     where = f"bus=pci.0,addr={hex(0x12 + number)}" if number < 6 else f"bus=pci.1,addr={hex(number - 5)}"
     if nic.model == "ne2k_isa":
@@ -57,5 +57,5 @@ def nic_device(key: str, nic: Nic, link: Link) -> str:
 
 
 def _descriptors(name: str, numbers: Sequence[int]) -> str:
-    """Returns the argument for one descriptor, or for a list with one for each queue."""
+    """Returns an option such as ``fd=3`` for one descriptor, or ``fds=3:4`` for several queues."""
     return f"{name}={numbers[0]}" if len(numbers) == 1 else f"{name}s={':'.join(map(str, numbers))}"

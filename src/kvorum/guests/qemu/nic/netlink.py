@@ -1,7 +1,7 @@
 """Sets up taps in the kernel by rtnetlink: VLANs of bridge ports, bridges for single VLANs, and rate limits.
 
-A kernel may lack support for VLANs, in bridges or as devices. It then refuses with EOPNOTSUPP, and the guest
-is not started, because without its tag it would be in another network.
+A kernel may lack support for VLAN filtering in bridges, or for VLAN devices. It then refuses with EOPNOTSUPP,
+and the guest is not started, because its card would end up in the wrong network.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ def set_vlans(route: Route, key: str, tap: int, plan: Cable) -> None:
 
 
 def make_vlan_bridge(route: Route, key: str, plan: Cable) -> None:
-    """Create the bridge of one VLAN and the VLAN devices of its ports. Existing ones stay."""
+    """Create the bridge for one VLAN, and the VLAN devices that are its ports. Skips those that exist."""
     try:
         for carrier in plan.carriers:  # first: this fails on a kernel without VLANs
             if not route.link_lookup(ifname=carrier.name):

@@ -37,7 +37,7 @@ def tap_name(vmid: int, number: int) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Taps:
-    """A tap in its bridge, with one descriptor for each queue. The caller closes them."""
+    """A tap in its bridge, with one descriptor for each queue. The caller closes the descriptors."""
 
     fds: tuple[int, ...]
     mtu: int

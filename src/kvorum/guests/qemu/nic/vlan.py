@@ -47,7 +47,7 @@ class Carrier:
 
 @dataclass(frozen=True, slots=True)
 class Cable:
-    """The plan for one tap."""
+    """The settings with which one tap is connected to its bridge."""
 
     bridge: str
     mtu: int
@@ -64,7 +64,7 @@ class Cable:
 
 
 def cable(key: str, nic: Nic, bridge: Bridge) -> Cable:
-    """Plan the tap of a card. Raises ``GuestError`` with the card's name."""
+    """Returns how to connect a card's tap. Raises ``GuestError`` if the bridge can't support the card."""
     tag, trunks = nic.tag, nic.trunks
     mtu, wanted = bridge.mtu, int(nic.options.get("mtu", "0"))
     if wanted > mtu:
@@ -108,7 +108,7 @@ def _tap_address(mac: str) -> str:
 
 
 def _without(ranges: tuple[tuple[int, int], ...], vlan: int) -> tuple[tuple[int, int], ...]:
-    """Remove one VLAN from the ranges, because it passes untagged."""
+    """Returns the ranges of tagged VLANs without ``vlan``, which is the port's untagged VLAN."""
     left: list[tuple[int, int]] = []
     for first, last in ranges:
         if first <= vlan <= last:
