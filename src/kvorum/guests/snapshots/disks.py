@@ -22,11 +22,11 @@ from kvorum.storage import SnapshotBy, StorageKind, Storages
 
 STORAGE_DEADLINE_S = 30.0
 QEMU_DEADLINE_S = 600.0
-"""The deadline for QEMU to write a snapshot's tables, with the guest paused. Many TiB take minutes."""
+"""How long QEMU may take to write a snapshot's tables. With many TiB, the guest is paused for minutes."""
 
 
 class Disks:
-    """The drives of one guest that take part in snapshots. ``guest`` is its QEMU, if it is running."""
+    """Manages the snapshots of one guest's disks. ``guest`` is ``None`` if the guest is stopped."""
 
     def __init__(self, storages: Storages, vmid: int, guest: RunningGuest | None) -> None:
         self._storages = storages
@@ -34,7 +34,7 @@ class Disks:
         self._guest = guest
 
     def check(self, disks: Mapping[str, Disk]) -> None:
-        """Raise ``GuestError`` for the first disk that does not support snapshots, with what to do."""
+        """Raise ``GuestError`` if a disk does not support snapshots. The message suggests a remedy."""
         for key, disk in disks.items():
             volume = disk.volume
             if volume is None:
@@ -60,7 +60,7 @@ class Disks:
                 await kind.check_rollback(volume, name)
 
     def needs_quiesce(self, disks: Mapping[str, Disk]) -> bool:
-        """Returns whether the guest must be paused, because QEMU does not take all the snapshots."""
+        """Returns whether the guest must be paused, which is so if a storage takes any of the snapshots."""
         return any(self._key(kind, volume) is None for kind, volume in self._volumes(disks))
 
     async def take(self, disks: Mapping[str, Disk], name: str) -> None:
@@ -120,7 +120,7 @@ class Disks:
         return [(self._storages.of(volume), volume) for volume in found if volume is not None]
 
     def _key(self, kind: StorageKind, volume: VolumeId) -> str | None:
-        """Returns QEMU's drive for a volume if QEMU takes its snapshots, or ``None`` if the storage does."""
+        """Returns a volume's drive key if QEMU takes its snapshots, or ``None`` if the storage takes them."""
         by = kind.capabilities.snapshots_of(kind.format(volume), small=True)
         if self._guest is None or by is not SnapshotBy.QEMU:
             return None

@@ -27,7 +27,7 @@ LOAD_BASE_S = 120.0
 LOAD_MIB_S = 10.0
 """The slowest accepted rate for loading memory. With ``LOAD_BASE_S``, it determines the deadline."""
 MAX_PASSES = 8
-"""If the guest writes faster than its storage, it is paused after this number of passes."""
+"""The number of passes over the memory after which the guest is paused, so that saving can finish."""
 _FULL_RATE = 1 << 40
 _ENDED = frozenset({"completed", "failed", "cancelled"})
 _SAVING = {"events": True, "pause-before-switchover": True, "mapped-ram": True, "multifd": False,

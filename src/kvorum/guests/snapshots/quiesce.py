@@ -30,7 +30,7 @@ _going_on: set[asyncio.Task[None]] = set()
 
 
 class Quiesce:
-    """An async context manager in which a guest can be paused or frozen. On exit, it continues as before."""
+    """An async context manager for pausing or freezing a guest. On exit, it resumes and thaws the guest."""
 
     def __init__(self, manager: GuestManager, guest: RunningGuest, task_log: TaskLog) -> None:
         self._manager = manager
@@ -50,7 +50,7 @@ class Quiesce:
 
     @property
     def runs(self) -> bool:
-        """Whether the guest was running before, so that it is resumed at the end."""
+        """Whether the guest was running on entry, and will therefore be resumed on exit."""
         return self._ran
 
     async def freeze(self) -> None:
@@ -136,7 +136,7 @@ async def let_go_on(manager: GuestManager, guest: RunningGuest) -> None:
 
 
 def _note(manager: GuestManager, guest: RunningGuest, standing: bool) -> None:
-    """Record for later daemons whether the guest is paused only briefly."""
+    """Set ``RunRecord.standing``, which tells a restarted daemon to resume the guest."""
     if guest.record.standing != standing and manager.running(guest.vmid) is guest:
         manager.starter.note(guest, msgspec.structs.replace(guest.record, standing=standing))
 
@@ -155,9 +155,9 @@ async def insist(work: Callable[[], Awaitable[None]]) -> None:
 
 
 async def _thaw(manager: GuestManager, vmid: int, said: TaskLog) -> bool:
-    """Have the agent thaw the file systems. Returns whether it confirms this.
+    """Have the guest's agent thaw the file systems. Returns whether the agent has confirmed the thaw.
 
-    The agent accepts no other command while they are frozen, and may react slowly.
+    While the file systems are frozen, the agent accepts no other command, and may react slowly.
     """
     for left in reversed(range(TRIES)):
         try:

@@ -2,8 +2,8 @@
 
 Each operation begins with a write to the store that records it in the configuration (``tree``). It ends with
 a second write, which commits it. If taking a snapshot is interrupted between the two writes, the partial
-snapshot is removed. A rollback or a deletion can't be undone, so it is completed: at once, by the next
-daemon, or when the storage is available again.
+snapshot is removed. A rollback or a deletion can't be undone, so an interrupted one is completed instead: at
+once if possible, otherwise by the next daemon or when the storage is available again.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from kvorum.storage import Storages, make_last
 
 
 class Snapshots(Settler):
-    """The snapshots of this node's guests. The caller has checked the permissions."""
+    """The snapshots of this node's guests. Callers must check the user's permissions."""
 
     settles = "snapshots"
 
@@ -67,7 +67,7 @@ class Snapshots(Settler):
         who: str,
         log: TaskLog,
     ) -> None:
-        """Take a snapshot of all disks at one instant, with memory if requested and the guest is running.
+        """Take a snapshot of all disks at one instant. ``with_memory`` adds a running guest's memory.
 
         The guest continues to run. Raises ``KvorumError``; then nothing is left behind.
         """
@@ -122,7 +122,7 @@ class Snapshots(Settler):
     async def _take_with_memory(
         self, guest: RunningGuest, config: GuestConfig, name: str, under_way: VolumeOperation, log: TaskLog
     ) -> dict[str, str]:
-        """Save the memory while the guest runs. Then pause the guest for the last pages and the disks."""
+        """Save the memory while the guest runs. Then pause it, snapshot the disks, and save the rest."""
         volume, path = await make_state(self._manager, self._storages, config, name, under_way.reserving, log)
         disks = Disks(self._storages, guest.vmid, guest)
         began = time.monotonic()
@@ -161,8 +161,9 @@ class Snapshots(Settler):
     async def roll_back(self, vmid: int, name: str, *, who: str, log: TaskLog) -> None:
         """Roll back a guest. If it is running, it is stopped first.
 
-        Afterwards the guest runs only if it continues with the snapshot's memory. Raises ``KvorumError``.
-        Once the rollback is recorded in the configuration, it is always completed, if necessary later.
+        If the snapshot has memory and includes all drives, the guest then resumes from that memory. Otherwise
+        it stays off. Raises ``KvorumError``. Once the rollback is recorded in the configuration, it is always
+        completed, if necessary later.
         """
         async with self._manager.exclusive(vmid, f"rollback to '{name}'"):
             config, found = await self.check_rollback(vmid, name)
@@ -233,7 +234,7 @@ class Snapshots(Settler):
         return config
 
     async def delete(self, vmid: int, name: str, *, force: bool = False, who: str, log: TaskLog) -> None:
-        """Delete a snapshot and its memory. Its children get its parent.
+        """Delete a snapshot and its saved memory. The snapshot's parent becomes its children's parent.
 
         Raises ``KvorumError`` if a disk's snapshot can't be deleted; the rest is tried again every minute.
         With ``force``, the snapshot is removed from the configuration despite such errors.
@@ -261,7 +262,7 @@ class Snapshots(Settler):
             await self._registry.replace(config, tree.deleted(config, found.name), who="root@pam")
 
     async def _unlock(self, vmid: int) -> None:
-        """Remove the lock, so that the guest can be used while the rest of a deletion has to wait."""
+        """Unlock the guest, so that it can be used until a failed snapshot deletion is retried."""
         config = self._registry.config(vmid)
         if config.lock == Step.DELETE.lock:
             await self._registry.replace(config, tree.unlocked(config), who="root@pam")

@@ -23,7 +23,7 @@ from kvorum.storage import StorageError, Storages
 from kvorum.storage.kind import Reserving
 
 SPARE_MIB = 256
-"""The space for the state of the guest's devices and display."""
+"""The extra space in a memory volume, for the state of the guest's devices and display."""
 
 
 async def make_state(
@@ -35,9 +35,10 @@ async def make_state(
     log: TaskLog,
     storage: str = "",
 ) -> tuple[VolumeId, Path]:
-    """Create a volume that the guest's QEMU may write. Returns it and its path.
+    """Create a volume to which the guest's QEMU can save its memory. Returns the volume's id and path.
 
-    It is on ``storage``, or else on the guest's ``vmstatestorage``, or else on the storage of its first disk.
+    The volume is created on ``storage``, or else on the guest's ``vmstatestorage``, or else on the storage of
+    its first disk.
     """
     vmid, kind = config.vmid, storages.get(storage or place(config))
     if not kind.capabilities.owners:
@@ -56,7 +57,7 @@ async def make_state(
 
 @contextlib.asynccontextmanager
 async def saving(guest: RunningGuest, log: TaskLog) -> AsyncIterator[Saving]:
-    """Save the guest's memory in the block. In every case, QEMU's migration state is reset at the end."""
+    """Yield a ``Saving`` for the guest's memory, and always reset QEMU's migration state afterwards."""
     try:
         yield Saving(guest.monitor, log)
     finally:
@@ -73,7 +74,10 @@ def kept_in(volume: VolumeId, guest: RunningGuest, config: GuestConfig) -> dict[
 
 
 async def begin_qemu(manager: GuestManager, config: GuestConfig, machine: str, cpu: str) -> RunningGuest:
-    """Start a QEMU that waits for saved memory, with this machine type and CPU. Marks it ``standing``."""
+    """Start a QEMU that waits for saved memory, with this machine type and CPU.
+
+    Sets ``RunRecord.standing``, which records that the guest still has to be resumed.
+    """
     starter = manager.starter
     guest = await starter.start(config, machine=machine, cpu=cpu, incoming=True)
     starter.note(guest, msgspec.structs.replace(guest.record, incoming=False, standing=True))

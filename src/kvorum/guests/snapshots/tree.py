@@ -1,9 +1,10 @@
 """Reads and changes a guest's snapshots in its configuration. Pure.
 
-Each snapshot has a section with the settings of that time, ``parent`` (the snapshot before it), ``snaptime``,
-and its notes as comments. If it includes memory, it also has ``vmstate``, ``runningmachine`` and
-``runningcpu``. ``snapstate`` records an operation that is under way, and is written before anything else is
-changed. After an interruption, ``prepare`` is undone, while ``delete`` and ``rollback`` are completed.
+Each snapshot has a section that contains the guest's settings when the snapshot was taken, ``parent`` (the
+snapshot before it), ``snaptime``, and its notes as comments. If it includes memory, it also has ``vmstate``,
+``runningmachine`` and ``runningcpu``. ``snapstate`` records an operation that is under way, and is written
+before anything else is changed. After an interruption, ``prepare`` is undone, while ``delete`` and
+``rollback`` are completed.
 """
 
 from __future__ import annotations
@@ -61,12 +62,12 @@ class Snapshot:
 
     @property
     def parent(self) -> str:
-        """The snapshot before it; empty for the first."""
+        """The name of the parent snapshot; empty if there is none."""
         return self.settings.get("parent", "")
 
     @property
     def taken_at(self) -> int:
-        """The time in Unix seconds; 0 if it is unknown."""
+        """When the snapshot was taken, in Unix seconds; 0 if that is unknown."""
         text = self.settings.get("snaptime", "")
         return int(text) if text.isdigit() else 0
 
@@ -78,7 +79,7 @@ class Snapshot:
 
     @property
     def memory(self) -> VolumeId | None:
-        """The volume with the guest's memory, if there is one and its name can be read."""
+        """The volume with the saved memory; ``None`` if ``vmstate`` is missing or can't be parsed."""
         try:
             return VolumeId.parse(self.settings["vmstate"]) if "vmstate" in self.settings else None
         except ValueError:
@@ -91,7 +92,7 @@ class Snapshot:
 
     @property
     def disks(self) -> dict[str, Disk]:
-        """The drives that belong to the snapshot, by key: the guest's own, and only writable ones."""
+        """The drives that the snapshot includes, by key. These are the guest's own writable drives."""
         return _disks(self.vmid, self.settings, foreign=False)
 
     @property
@@ -172,7 +173,7 @@ def rows(config: GuestConfig, digest: str, running: bool) -> list[Row]:
 
 
 def begun(config: GuestConfig, name: str, taken_at: int, description: str) -> GuestConfig:
-    """Record that a snapshot is being taken: add its section, with ``prepare``."""
+    """Returns the configuration with a lock and a new snapshot section marked ``snapstate: prepare``."""
     settings = {
         key: value
         for key, value in {**config.unread, **config.settings}.items()
@@ -185,7 +186,11 @@ def begun(config: GuestConfig, name: str, taken_at: int, description: str) -> Gu
 
 
 def taken(config: GuestConfig, name: str, memory: Mapping[str, str]) -> GuestConfig:
-    """Complete a snapshot. ``memory`` has its settings for the guest's memory; empty if it has none."""
+    """Returns the configuration with the snapshot marked as complete, and without the lock.
+
+    ``memory`` contains the settings that describe the saved memory, such as ``vmstate``. It is empty for a
+    snapshot without memory.
+    """
     kept = {key: value for key, value in snapshot(config, name).settings.items() if key != "snapstate"}
     whole = _with(config, name, {**kept, **memory}, snapshot(config, name).description)
     return whole.edit({"parent": name}, _locked(whole))
@@ -210,7 +215,7 @@ def unlocked(config: GuestConfig) -> GuestConfig:
 
 
 def rolled_back(config: GuestConfig, name: str, generation: str) -> GuestConfig:
-    """Restore the settings of a snapshot. Newer volumes become ``unused``.
+    """Restore the settings of a snapshot. Volumes that were added since then become ``unused``.
 
     The notes, the unused volumes and ``protection`` stay as they are.
 
@@ -237,7 +242,11 @@ def rolled_back(config: GuestConfig, name: str, generation: str) -> GuestConfig:
 
 
 def deleted(config: GuestConfig, name: str) -> GuestConfig:
-    """Remove a snapshot. Its children get its parent. Volumes that only it named become ``unused``."""
+    """Returns the configuration without a snapshot.
+
+    The snapshot's parent becomes the parent of its children. Volumes that only this snapshot named become
+    ``unused``.
+    """
     found = snapshot(config, name)
     after = _with(config, name, {}, "")
     for each in snapshots(after).values():
@@ -280,7 +289,7 @@ def _child_of(settings: Mapping[str, str], parent: str) -> dict[str, str]:
 
 
 def _keeping(config: GuestConfig, drives: Iterable[Disk]) -> GuestConfig:
-    """Add the guest's own volumes among these drives as ``unused``, unless the configuration names them."""
+    """Add each of these drives as ``unusedN`` if the guest owns its volume and no setting names it."""
     waiting = [Disk.parse(v) for k, v in config.pending.changes.items() if is_disk_key(k)]
     named = {disk.file for disk in (*config.disks.values(), *config.unused.values(), *waiting)}
     for disk in drives:

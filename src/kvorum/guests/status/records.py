@@ -1,7 +1,7 @@
 """Collects the records of this node's guests, their rows for the API, and their resource usage.
 
-A guest's status is that of its QEMU process. ``GuestRecord.trouble`` tells what is wrong with its
-configuration, and where the configuration is if it is not on this node.
+A guest counts as running as long as its QEMU process exists. ``GuestRecord.trouble`` describes any problem,
+such as a configuration that is invalid or is on another node.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class Records:
         return [self._stray(guest) for vmid, guest in sorted(self._running.items()) if self._is_stray(vmid)]
 
     def rows(self) -> list[tuple[int, bytes]]:
-        """Returns the id and the API's row as JSON of each guest. Encodes only rows that have changed."""
+        """Returns a pair of VM id and JSON-encoded API row for each guest. Unchanged rows are cached."""
         records = sorted([*self.all(), *self.strays()], key=lambda record: record.vmid)
         kept = frozenset(record.vmid for record in records)
         for each in (self._switched_off, self._rows):
@@ -64,7 +64,7 @@ class Records:
         return [(record.vmid, self._rows.of(record.vmid, record)) for record in records]
 
     def measure(self) -> None:
-        """Measure the resource usage of each running guest. The records contain it until the next call."""
+        """Measure the resource usage of each running guest. Records show these values until the next call."""
         for vmid, guest in self._running.items():
             now = usage(guest.record.pid)
             if now is not None:

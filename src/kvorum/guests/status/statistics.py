@@ -18,7 +18,11 @@ from kvorum.store import VALUE_BYTES, Store
 
 KEY = "guests"
 INTERVAL_S = 1.2
-"""The interval between publications. It leaves busy nodes a margin to the web interface's 2 s age limit."""
+"""The interval between publications.
+
+The web interface should show values that are at most 2 s old, and this interval leaves a margin for busy
+nodes.
+"""
 TTL_S = 15.0
 
 _COMPRESSED = b"\x78"
@@ -66,7 +70,10 @@ _decoder = msgspec.msgpack.Decoder(list[GuestRecord])
 
 
 def read_records(store: Store, only: str = "", key: str = KEY) -> Mapping[str, list[GuestRecord]]:
-    """Returns the last records from each node, or only from the node ``only``. Skips invalid values."""
+    """Returns a mapping from node name to the guest records that the node last published.
+
+    If ``only`` names a node, the other nodes are left out. So are nodes whose value can't be decoded.
+    """
     result: dict[str, list[GuestRecord]] = {}
     for node, value in store.published(key).items():
         if only not in ("", node):
@@ -81,9 +88,10 @@ def read_records(store: Store, only: str = "", key: str = KEY) -> Mapping[str, l
 def encode_records(records: Sequence[GuestRecord], *, compressed: bool) -> bytes:
     """Encode records so that they fit into one published value.
 
-    A value that is too large is compressed if ``compressed`` is set, which requires that all nodes can read
-    that format. Otherwise fields with default values are left out. If the value is still too large, long
-    texts are shortened, and then the last guests are dropped, so that the others are always published.
+    If the plain encoding is too large, it is compressed (with ``compressed``) or written without the fields
+    that have default values. Set ``compressed`` only if all nodes can read that format. If the value is still
+    too large, long texts are shortened. As a last resort, guests are dropped from the end of the list, so
+    that the others can still be published.
     """
     encode = _compressed if compressed else _sparse
     told = msgspec.msgpack.encode(records)
@@ -145,7 +153,7 @@ class ProcessUsage(msgspec.Struct, frozen=True):
     write_bytes: int
     at: float
     stopped: bool = False
-    """Whether a signal has stopped it (SIGSTOP)."""
+    """Whether the process is stopped by a signal (SIGSTOP)."""
 
 
 def usage(pid: int) -> ProcessUsage | None:

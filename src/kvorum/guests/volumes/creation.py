@@ -41,7 +41,7 @@ Log = Callable[[str], None]
 
 
 def generated(vmid: int, changes: Mapping[str, str], prefix: str = MAC_PREFIX) -> dict[str, str]:
-    """Returns the settings with missing values generated: MAC addresses and a new generation id.
+    """Returns the settings with generated values: missing MAC addresses, and a UUID for ``vmgenid: 1``.
 
     Replaces a password by its hash.
     """
@@ -92,7 +92,7 @@ def _random_mac(prefix: str) -> str:
 
 
 class Making:
-    """Creates a guest's volumes. ``rates_kib_s`` limits the speed of image copies, by the drive's key."""
+    """Creates a guest's volumes. ``rates_kib_s`` maps drive keys to speed limits for importing images."""
 
     def __init__(
         self,
@@ -148,7 +148,7 @@ class Making:
         return disk.with_volume(made, size)
 
     async def _sized(self, disk: Disk, volume: VolumeId) -> Disk:
-        """Add the size of a CD, because clients expect it. A CD that does not exist yet has none."""
+        """Add the option ``size`` to a CD drive, since clients expect it. A missing image gets no size."""
         options = {key: value for key, value in disk.options.items() if key != "size"}
         with contextlib.suppress(KvorumError, TimeoutError):
             async with asyncio.timeout(_SIZE_DEADLINE_S):

@@ -50,11 +50,11 @@ class Leftover(msgspec.Struct, frozen=True, kw_only=True):
     - ``last-state``: a disk's last state from before this node failed, which replication has kept
     """
     vmid: int = 0
-    """The guest's id; 0 if it belongs to no guest."""
+    """The id of the guest that the leftover belongs to; 0 if there is none."""
     volume: str = ""
     """The volume or the file; can be empty."""
     why: str
-    """A sentence that says where it comes from and what to do."""
+    """A sentence that tells the user where the leftover comes from and what to do about it."""
 
 
 class Keeper(ABC):
@@ -62,11 +62,11 @@ class Keeper(ABC):
 
     @abstractmethod
     async def found(self) -> list[Leftover]:
-        """Return everything that is kept."""
+        """Return the data that this service keeps, as leftovers."""
 
     @abstractmethod
     async def remove(self, vmid: int, log: TaskLog) -> None:
-        """Remove what is kept of a guest. Raises ``KvorumError``."""
+        """Remove the data that this service keeps for a guest. Raises ``KvorumError``."""
 
 
 class Leftovers:
@@ -148,7 +148,7 @@ class Leftovers:
         return {int(name[:-5]) for name in files if re.fullmatch(r"\d+\.conf", name)}
 
     async def _noted(self) -> list[Leftover]:
-        """Returns the recorded operations that are unfinished and not under way."""
+        """Returns the leftovers of interrupted operations, from their on-disk records."""
         left = []
         for made in await self._half_made.noted():
             if isinstance(made, str):
@@ -168,7 +168,7 @@ class Leftovers:
     def _locks(self) -> list[Leftover]:
         """Returns the guests whose configuration has a lock that no task here holds.
 
-        A hibernated guest has a lock too, but waits for its next start. That lock is not a leftover.
+        The lock of a hibernated guest doesn't count, because it is meant to stay until the next start.
         """
         found = []
         for vmid in self._manager.registry.vmids():
@@ -191,10 +191,10 @@ def strays(
 ) -> list[Leftover]:
     """Returns the volumes that no guest uses and whose names follow Kvorum's own scheme. Pure.
 
-    ``guests`` has all guests of the cluster, and whether each is on this node. ``known`` are the volumes that
-    a configuration on this node or a record names. ``local`` are the storages that nodes do not
-    share. A guest that is ``busy`` may use volumes that its configuration does not name yet, so its volumes
-    are skipped.
+    ``guests`` maps the id of each guest in the cluster to whether the guest is on this node. ``known``
+    contains the volumes that a configuration on this node or an operation's record names. ``local`` contains
+    the storages that are not shared. The guests in ``busy`` are skipped, because they may use volumes that
+    their configurations don't name yet.
     """
     found = []
     for volume in sorted(volumes, key=lambda each: each.volid):

@@ -43,7 +43,7 @@ class Named:
 
     @property
     def snapshot(self) -> str:
-        """The snapshot that names the volume; empty if none does."""
+        """The name of the snapshot whose section contains this setting; empty outside of snapshots."""
         return "" if self.pending else self.section
 
     @property
@@ -53,7 +53,7 @@ class Named:
 
     @property
     def foreign(self) -> bool:
-        """Whether the volume belongs to somebody else."""
+        """Whether the volume belongs to another VM id, or to no VM at all."""
         return is_foreign(self.vmid, self.disk)
 
     @property
@@ -70,7 +70,7 @@ class Named:
 
     @property
     def remedy(self) -> str:
-        """The advice for an error message on how to make the guest stop using the volume."""
+        """The advice on how to remove this reference to the volume, for use in error messages."""
         if self.snapshot:
             return f"delete the snapshot (qm delsnapshot {self.vmid} {self.snapshot})"
         if self.pending:
@@ -79,7 +79,7 @@ class Named:
 
 
 def named(config: GuestConfig) -> list[Named]:
-    """Returns every place where a guest's configuration names a volume. A volume may have several.
+    """Returns every place where a guest's configuration names a volume. A volume may occur several times.
 
     Skips lines of snapshots that can't be read.
     """

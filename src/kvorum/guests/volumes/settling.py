@@ -30,11 +30,11 @@ class Settler(ABC):
         self._manager = manager
         self._store = manager.store
         self.left = asyncio.Event()
-        """Set while something is left that has to be tried again."""
+        """An event that is set when a clean-up has failed and must be retried."""
 
     @abstractmethod
     async def settle_earlier(self, said: TaskLog | None = None) -> None:
-        """Finish or undo what an earlier daemon or an earlier failure has left. This needs quorum.
+        """Finish or undo the operations that a crash or a failure has interrupted. This needs quorum.
 
         Sets ``left`` if something can't be finished now.
         """
@@ -42,9 +42,9 @@ class Settler(ABC):
     async def _settle_each(
         self, what: str, concerned: Callable[[int], bool], settle: Callable[[int], Awaitable[None]]
     ) -> None:
-        """Call ``settle`` for each guest here that is ``concerned`` and that no other operation holds.
+        """Call ``settle`` for each of this node's guests for which ``concerned`` returns true.
 
-        An error before ``settle`` begins is logged, and sets ``left``.
+        Skips guests that another operation is using. A ``KvorumError`` is logged, and sets ``left``.
         """
         for vmid in self._manager.registry.vmids():
             await asyncio.sleep(0)  # there may be thousands, and other tasks need the event loop
@@ -68,7 +68,7 @@ async def alive(manager: GuestManager, vmid: int) -> RunningGuest | None:
 
 
 async def to_its_end(work: Awaitable[T]) -> T:
-    """Finish work that must not be interrupted. A cancellation of the caller is raised afterwards."""
+    """Await ``work`` even if the caller is cancelled. The cancellation is raised once ``work`` has ended."""
     task = asyncio.ensure_future(work)
     cancelled = False
     while not task.done():

@@ -46,10 +46,11 @@ class Note(msgspec.Struct, frozen=True, kw_only=True):
     volumes: tuple[str, ...] = ()
     """Volumes that the operation may have created, or that it removes."""
     handed: tuple[tuple[str, str], ...] = ()
-    """Old and new names of volumes. The guest gets each volume once its configuration has the new name."""
+    """Pairs of old and new volume ids. A volume is renamed once the configuration names its new id."""
     commit: tuple[str, str] = ("", "")
-    """For a migration: the file that its commit writes, and the SHA-1 of the file's text. The volumes are
-    removed only if the store has, or had, this file with this text. Empty for other operations.
+    """The path and the SHA-1 of the file that a migration's commit writes; empty for other operations.
+
+    The volumes are removed only if the store contains this version of the file, or has contained it.
     """
     created: bool = False
     """Whether the operation creates or clones the guest. If it was interrupted, the guest is removed."""
@@ -64,7 +65,7 @@ class VolumeOperation:
 
     @property
     def noted(self) -> bool:
-        """Whether there is anything to clean up."""
+        """Whether the operation has recorded anything that may need cleaning up."""
         return bool(self.note.volumes or self.note.handed) or self.note.created
 
     def reserving(self, volume: VolumeId | None) -> None:
@@ -77,12 +78,15 @@ class VolumeOperation:
         self.write(msgspec.structs.replace(self.note, volumes=volumes))
 
     def commits(self, data: bytes) -> None:
-        """Record the text that a migration's commit will write. It proves that the guest has left. Blocks."""
+        """Record the digest of the configuration that a migration's commit will write. Blocks.
+
+        The clean-up looks for this digest in the store to find out whether the guest has left this node.
+        """
         path, _ = self.note.commit
         self.write(msgspec.structs.replace(self.note, commit=(path, _digest(data))))
 
     def write(self, note: Note) -> None:
-        """Replace the record durably. Blocks. Raises ``GuestError`` if this node's disk can't take it."""
+        """Replace the record durably. Blocks. Raises ``GuestError`` if the record can't be written."""
         try:
             self.intent.write(note)
         except OSError as error:
@@ -105,13 +109,13 @@ class Unfinished(Settler):
         self.left = self._intents.left
         self._before_removing: list[Restore] = []
         self._told: set[Path] = set()
-        """The records whose problem has been logged. It is logged only once."""
+        """The paths of the records whose clean-up problem was logged, so that it is not logged again."""
 
     def before_removing(self, restore: Restore) -> None:
-        """Call ``restore`` before volumes are removed, so that a QEMU that still uses them can close them.
+        """Register a callback that makes QEMU close the volumes of a failed operation before their removal.
 
-        It gets the guest's id and the recorded volumes. It raises ``KvorumError`` if they can't be removed
-        yet.
+        The callback gets the guest's id and the recorded volumes. It raises ``KvorumError`` if the volumes
+        can't be removed yet.
         """
         self._before_removing.append(restore)
 
@@ -129,9 +133,9 @@ class Unfinished(Settler):
     ) -> AsyncIterator[VolumeOperation]:
         """Record an operation while the block runs, then remove the volumes that no configuration names.
 
-        ``volumes`` are those that are created or removed. ``handed`` are those that the guest gets, with
-        their old and new names. ``commit`` is the file whose text moves the guest away from this node, see
-        ``VolumeOperation.commits``.
+        ``volumes`` are the volumes that the operation creates or removes. ``handed`` contains the old and new
+        id of each volume that is reassigned to the guest. For a migration, ``commit`` is the path of the
+        guest's configuration on the target; see ``VolumeOperation.commits``.
 
         The caller must hold the guest (``GuestManager.exclusive``), and must end the block with the write
         that commits the operation. ``log`` gets a line for each removed volume, and a warning for each that
@@ -165,7 +169,10 @@ class Unfinished(Settler):
         return self._intents.under_way
 
     async def noted(self) -> list[tuple[Intent[Note], Note | str]]:
-        """Returns the interrupted operations: each intent with its record, or why it can't be read."""
+        """Returns an (intent, record) pair for each interrupted operation.
+
+        If a record can't be read, the pair contains the error message instead.
+        """
         return await asyncio.to_thread(self._intents.unfinished)
 
     async def settle_earlier(self, said: TaskLog | None = None) -> None:
@@ -242,7 +249,7 @@ class Unfinished(Settler):
         return msgspec.structs.replace(note, volumes=tuple(left), handed=tuple(waiting), created=False)
 
     async def _hand_over(self, what: str, vmid: int, old: str, new: str, said: TaskLog) -> bool:
-        """Give the guest a volume under its new name. Returns whether nothing is left to do."""
+        """Rename a volume if a configuration names its new id. Returns ``False`` if this must be retried."""
         if not self._owned(VolumeId.parse(new)):
             return True
         try:
@@ -271,7 +278,7 @@ class Unfinished(Settler):
         return file is not None and bool(re.search(r"^lock:\s*(create|clone)\s*$", file.text, re.MULTILINE))
 
     async def _was_committed(self, path: str, digest: str) -> bool:
-        """Returns whether the store has, or had, a file with this text."""
+        """Returns whether the current or an earlier version of the file at ``path`` has this digest."""
         file = self._store.read(path)
         if file is not None and file.digest == digest:
             return True
@@ -282,7 +289,7 @@ class Unfinished(Settler):
         return False
 
     def _owned(self, volume: VolumeId) -> bool:
-        """Returns whether any guest on this node names a volume, or on any node if the storage is shared."""
+        """Returns whether a guest's configuration names a volume. Checks all nodes for a shared storage."""
         return bool(guests_naming(self._store, self._storages, volume))
 
 
@@ -297,7 +304,7 @@ def _rest(volume: str, vmid: int) -> str:
 
 
 class DaemonLog:
-    """Writes to the daemon's log, for operations without a task. ``told`` suppresses repeated warnings."""
+    """Writes to the daemon's log, for operations without a task. If ``told`` is true, drops warnings."""
 
     def __init__(self, told: bool = False) -> None:
         self._told = told
