@@ -45,12 +45,12 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
 
     job: str
     since: float
-    """The Unix time from which the schedule counts: the last test, or when the job was first seen."""
+    """The Unix time from which the next test is scheduled: the last test, or when the job was first seen."""
     at: float = 0.0
-    """The end of the test, or 0 if there was none."""
+    """When the last test ended, in Unix seconds; 0 if no test has run yet."""
     ok: bool = False
     text: str = ""
-    """What the test observed."""
+    """The sign that the VM has booted, or the reason why the test has failed."""
 
 
 def due(found: Iterable[Job], results: Mapping[str, Result], now: float) -> Job | None:
@@ -66,7 +66,7 @@ def due(found: Iterable[Job], results: Mapping[str, Result], now: float) -> Job 
 
 
 def read_results(store: Store) -> dict[str, Result]:
-    """Return the last test of each job, as the targets publish them."""
+    """Return a mapping from job id to the last boot test's result, as published by the jobs' targets."""
     found: dict[str, Result] = {}
     for data in store.published(KEY).values():
         try:
@@ -150,7 +150,10 @@ class BootTests:
             log.info("replication job %s: %s", job, error)
 
     async def lacking(self, job: str) -> str:
-        """Return why there is too little free memory for a test (empty if enough). Raises ``KvorumError``."""
+        """Return an error message if the node lacks the free memory for a test, or else an empty string.
+
+        Raises ``KvorumError`` if the job has no restore point.
+        """
         replica, point = await asyncio.to_thread(self._replicas.point, job, "")
         return lacking_memory(GuestConfig.parse(replica.vmid, point.config), self._free_memory())
 
@@ -181,7 +184,7 @@ class BootTests:
             await self.tell(notice.boot_failed(job, store.node, text))
 
     async def _boot(self, job: str, said: TaskLog) -> str:
-        """Boot a test VM and return a description of the sign that it booted. Always removes the VM."""
+        """Boot a test VM, and return a text that says how the boot was detected. Always removes the VM."""
         vmid = FIRST_ID + secrets.randbelow(IDS)
         name = f"replica-test-{vmid}"
 

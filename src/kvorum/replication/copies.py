@@ -27,10 +27,10 @@ FEW_BYTES = 16 * MIB
 MOST_BYTES = 64 * MIB
 """The maximum amount of changed data that may be left to send while the guest is paused."""
 MEMORY_MIB_S = 100
-"""The assumed speed at which memory is sent."""
+"""The assumed speed of a migration's memory transfer, for estimating how much the guest writes meanwhile."""
 
 Run = Callable[[str, Callable[[str], None]], Awaitable[None]]
-"""Runs a job, waits for its end, and passes on the lines of its log."""
+"""A function that runs the job with the given id to its end, and passes each log line to a callback."""
 
 
 class ReplicaCopies(Copies):
@@ -119,8 +119,8 @@ class ReplicaCopies(Copies):
     async def arrived(self, job: Job) -> None:
         """Clean up after the guest has moved to this node and taken over its replica's volumes.
 
-        Removes the restore points' snapshots of its disks, then the replica's record. Raises ``KvorumError``,
-        and can be repeated.
+        Removes the snapshots of the restore points from the guest's disks, then removes the replica's record.
+        Raises ``KvorumError``, and can be repeated.
         """
         replica, vmid = self._receiver.replicas.read(job.id), job.vmid
         if replica is not None:
@@ -135,7 +135,7 @@ class ReplicaCopies(Copies):
 
 
 class _Silent:
-    """Drops the log lines, because no task is running any more."""
+    """A task log that discards everything, for clean-up that runs outside of a task."""
 
     def line(self, text: str) -> None:
         return

@@ -21,11 +21,11 @@ THREADS = 2
 MOST_THREADS = 8
 """The maximum number of threads for all disks of a guest."""
 WRITES = 8
-"""The number of pieces that are being written at the same time."""
+"""The maximum number of write requests that each thread has in flight."""
 
 
 class Pace:
-    """Limits several threads together to a number of bytes per second. 0 means no limit."""
+    """A rate limit in bytes per second that several threads share. 0 means no limit."""
 
     def __init__(self, bytes_s: float) -> None:
         self._bytes_s = bytes_s
@@ -63,7 +63,10 @@ async def copy(
 
 
 def shared_out(extents: Sequence[Extent], threads: int) -> list[list[Extent]]:
-    """Split ranges into pieces and distribute them to at most ``threads`` threads (fewer if small). Pure."""
+    """Split ranges into pieces, and return one list of pieces for each thread. Pure.
+
+    Uses at most ``threads`` threads, and fewer if there is little data.
+    """
     pieces = [
         Extent(at, min(PIECE_BYTES, extent.offset + extent.length - at), True)
         for extent in extents

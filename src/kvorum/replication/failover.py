@@ -40,9 +40,9 @@ class Copy(msgspec.Struct, frozen=True, kw_only=True):
     guest: str
     """Distinguishes the guest from others that had the same id."""
     at: float
-    """The time of the restore point, in Unix seconds of the guest's node."""
+    """The time of the restore point, in Unix seconds by the clock of the guest's node."""
     disks: Mapping[str, str]
-    """The volume from which each disk was copied."""
+    """Maps each disk's key to the id of the source's volume from which it was copied."""
     uuid: str = ""
     """The guest's SMBIOS UUID."""
 
@@ -66,7 +66,7 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
     guest: str = ""
     """Distinguishes the guest from others that had the same id."""
     volumes: Mapping[str, str] = {}
-    """The guest's local disks on the lost node."""
+    """Maps the key of each of the guest's local disks to its volume id on the lost node."""
     uuid: str = ""
     """The guest's SMBIOS UUID."""
 
@@ -76,7 +76,7 @@ class Needs(NamedTuple):
 
     guest: str
     disks: Mapping[str, str]
-    """The guest's local disks with their volumes."""
+    """Maps the key of each of the guest's local disks to its volume id."""
     uuid: str = ""
     """The guest's SMBIOS UUID."""
 
@@ -84,14 +84,15 @@ class Needs(NamedTuple):
 def identity(config: GuestConfig) -> str:
     """Return a value that distinguishes the guest from others that had the same id.
 
-    It changes with ``vmgenid``, unlike the result of ``uuid_of``.
+    The value is a hash of ``smbios1``, ``vmgenid`` and ``meta``. So unlike the result of ``uuid_of``, it
+    changes when the guest gets a new ``vmgenid``.
     """
     told = "|".join(config.settings.get(key, "") for key in ("smbios1", "vmgenid", "meta"))
     return hashlib.sha256(told.encode()).hexdigest()[:16]
 
 
 def uuid_of(config: GuestConfig) -> str:
-    """Return the guest's SMBIOS UUID, or an empty text if it has none."""
+    """Return the guest's SMBIOS UUID, or an empty string if it has none."""
     try:
         return config.smbios.fields.get("uuid", "").lower()
     except ValueError:
@@ -124,7 +125,7 @@ def shared_in(store: Store) -> frozenset[str]:
 def local_disks(config: GuestConfig, shared: Collection[str]) -> dict[str, Disk]:
     """Return the disks that only the guest's own node has, without CDs and cloud-init drives.
 
-    ``shared`` has the storages that all nodes share.
+    ``shared`` contains the storages that all nodes share.
     """
     return {
         key: disk
@@ -136,7 +137,7 @@ def local_disks(config: GuestConfig, shared: Collection[str]) -> dict[str, Disk]
 
 
 def needs(config: GuestConfig, shared: Collection[str]) -> Needs | None:
-    """Return what a replica of the guest must contain, or ``None`` if every node has its disks."""
+    """Return what a replica of the guest must contain, or ``None`` if the guest has no local disks."""
     disks = {key: str(disk.volume) for key, disk in local_disks(config, shared).items()}
     return Needs(identity(config), disks, uuid_of(config)) if disks else None
 
@@ -158,7 +159,7 @@ def newest(needs: Needs, vmid: int, copies: Iterable[Copy]) -> Copy | None:
 
 
 def copy_of(replica: Replica) -> Copy | None:
-    """Return what a replica's target publishes about it, or ``None`` without a restore point.
+    """Return the entry to publish for a replica, or ``None`` if the replica has no restore point.
 
     Raises ``KvorumError`` if the restore point's configuration can't be read.
     """
@@ -176,7 +177,7 @@ def copy_of(replica: Replica) -> Copy | None:
 def encode(copies: Iterable[Copy]) -> bytes:
     """Return a node's newest restore points in the form in which they are published.
 
-    The size limit allows thousands of entries. Beyond it, the oldest ones are left out.
+    Thousands of entries fit into a published value. If there are more, the oldest are left out.
     """
     told = sorted(copies, key=lambda copy: -copy.at)
     while len(data := zlib.compress(msgspec.msgpack.encode(told))) > VALUE_BYTES:
@@ -199,12 +200,12 @@ def decode(told: Mapping[str, bytes]) -> dict[str, tuple[Copy, ...]]:
 
 
 def path(vmid: int) -> str:
-    """Return the path of a guest's record."""
+    """Return the path of a guest's failover record in the store."""
     return f"{FOLDER}/{vmid}"
 
 
 def read(store: Store, vmid: int) -> Failover | None:
-    """Return the record of a guest, or ``None`` if there is none or it can't be read."""
+    """Return a guest's failover record, or ``None`` if there is none or it can't be read."""
     file = store.read(path(vmid))
     try:
         return msgspec.json.decode(file.data, type=Failover) if file is not None else None
@@ -213,12 +214,12 @@ def read(store: Store, vmid: int) -> Failover | None:
 
 
 def read_all(store: Store) -> list[Failover]:
-    """Return the records of all guests."""
+    """Return the failover records of all guests."""
     found = (read(store, int(name)) for name in store.names(FOLDER) if name.isdigit())
     return [each for each in found if each is not None]
 
 
 def pending(store: Store, vmid: int) -> bool:
-    """Return whether a guest is still waiting for the disks of its replica."""
+    """Return whether a guest has failed over but has not been switched to its replica's disks yet."""
     found = read(store, vmid)
     return found is not None and not found.settled

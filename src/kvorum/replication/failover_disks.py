@@ -1,4 +1,4 @@
-"""Switches guests of lost nodes to their replicas' disks on this node, and publishes this node's replicas."""
+"""Completes failovers by switching guests to their replicas' disks, and publishes this node's replicas."""
 
 from __future__ import annotations
 
@@ -125,7 +125,7 @@ class Failovers:
                 await self._remove_replica(record, said)
 
     async def _finish(self, record: Failover) -> bool:
-        """Remove the replica if ``settle`` has left it. Return ``False`` if that needs a retry."""
+        """Remove the replica if ``settle`` could not remove it. Return ``False`` if this needs a retry."""
         replicas, job = self._receiver.replicas, jobs(self._store).get(record.job)
         if record.target != self._store.node or (job is not None and job.target == record.target):
             return True  # the runner removes it when it reverses the job
@@ -140,7 +140,10 @@ class Failovers:
             return await self._remove_replica(record, DaemonLog())
 
     async def _remove_replica(self, record: Failover, said: TaskLog) -> bool:
-        """Remove the replica, but not the guest's disks and snapshots. Return ``False`` while it is read."""
+        """Remove the replica, except for the volumes and snapshots that now belong to the guest.
+
+        Returns ``False`` and removes nothing while one of the replica's restore points is being read.
+        """
         vmid, replicas = record.vmid, self._receiver.replicas
         replica = await replicas.current(record.job)
         if replica is None:
@@ -205,7 +208,7 @@ class Failovers:
         await store.transact(operations, expected, who="root@pam")
 
     async def _forget(self, record: Failover) -> None:
-        """Remove the record when the guest has a complete replica again, or does not need one."""
+        """Remove the failover record once the guest has a complete replica again, or needs no replica."""
         vmid, store, job = record.vmid, self._store, jobs(self._store).get(record.job)
         file = store.read(config_path(store.node, vmid))
         if file is None:

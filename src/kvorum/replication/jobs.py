@@ -26,11 +26,11 @@ class Job:
     vmid: int
     target: str
     source: str
-    """The last known node of the guest, or an empty text."""
+    """The last known node of the guest; empty if it is unknown."""
     event: CalendarEvent | None
     disabled: bool = False
     removing: bool = False
-    """Whether the job is to be removed: the target removes its replica, then the job."""
+    """Whether the job is marked for removal. The target then removes the replica, and finally the job."""
     keeps_replica: bool = False
     """Whether the removal leaves the replica at the target (``remove_job local``)."""
     rate_bytes_s: float = 0.0
@@ -87,7 +87,7 @@ def _event(text: str) -> CalendarEvent | None:
 
 
 def changed(text: str, id: str, settings: Mapping[str, str], delete: tuple[str, ...] = ()) -> str:
-    """Return the file with a changed or new job. Pure."""
+    """Return the text of replication.cfg with the job ``id`` changed or added. Pure."""
     file = SectionFile.parse(text)
     old = next((each for each in file.sections if each.id == id), None)
     if old is None:
@@ -96,7 +96,7 @@ def changed(text: str, id: str, settings: Mapping[str, str], delete: tuple[str, 
 
 
 def without(text: str, id: str) -> str:
-    """Return the file without a job. Pure."""
+    """Return the text of replication.cfg without the job ``id``. Pure."""
     file = SectionFile.parse(text)
     for old in [each for each in file.sections if each.id == id]:
         file = file.without(old)

@@ -1,4 +1,4 @@
-"""Keeps a VM's disks from before this node failed, and reuses them for the VM's replica on this node.
+"""Keeps the disks that a VM left on this node in a failover, and reuses them as the VM's replica.
 
 Each disk gets a snapshot and becomes a volume of the replica. So only the differences are sent, and the last
 state can be read until an administrator removes it. If a disk's format has no snapshots, the disk is not
@@ -40,16 +40,16 @@ class LastState(msgspec.Struct, frozen=True, kw_only=True):
     job: str
     snapshot: str
     volumes: Mapping[str, str] = {}
-    """The volume that holds the snapshot, for each disk."""
+    """Maps each disk's key to the id of the volume that holds the snapshot."""
 
 
 class LastStates(Keeper):
-    """The VMs' last states on this node."""
+    """Manages the disks that VMs left on this node when it failed and they were started from replicas."""
 
     def __init__(self, manager: GuestManager, storages: Storages, receiver: Receiver, folder: Path) -> None:
         self._manager, self._storages, self._receiver, self._folder = manager, storages, receiver, folder
         self._under_way: dict[str, asyncio.Task[None]] = {}
-        """The work in progress, by job."""
+        """The tasks that are turning old disks into replicas, by job id."""
 
     async def begin(self, request: Request) -> None:
         """Use this node's old disks of a VM for its new replica.
@@ -101,7 +101,7 @@ class LastStates(Keeper):
     async def _present(
         self, record: Failover, sizes: Mapping[str, int]
     ) -> list[tuple[str, VolumeId, VolumeId]]:
-        """Return the disks on this node that still have the right size.
+        """Return the VM's old disks that still exist on this node and have the size given in ``sizes``.
 
         Each entry is the disk's key, its original name, and its name as a replica's volume.
         """
@@ -120,7 +120,7 @@ class LastStates(Keeper):
         return found
 
     async def _keep(self, vmid: int, old: VolumeId, new: VolumeId, snapshot: str) -> None:
-        """Give a disk a snapshot and its new name, unless this was already done."""
+        """Take a snapshot of the volume ``old`` and rename it to ``new``, unless this was already done."""
         kind = self._storages.of(old)
         if await self._exists(old):
             if snapshot not in await kind.snapshots(old):

@@ -21,7 +21,7 @@ OPEN_S = 20.0
 async def reaching(
     endpoint: Endpoint, folder: Path, job: str, keys: Iterable[str], *, read_only: bool = False
 ) -> AsyncIterator[Path]:
-    """Serve the other node's disks ``keys`` on a Unix socket while the context is open. Yields its path.
+    """Make another node's disks ``keys`` available on a local Unix socket. Yields the socket's path.
 
     If the other node hangs, only the helper process (qemu-storage-daemon) blocks, not the guest or the
     daemon. Raises ``GuestError``.
@@ -68,7 +68,7 @@ class Connections:
 
     @contextlib.asynccontextmanager
     async def to(self, endpoint: Endpoint, job: str) -> AsyncIterator[Path]:
-        """Serve the target's disks as ``reaching`` does. Reuses the last run's connection if it is open."""
+        """Yield a socket path for the target's disks, like ``reaching``. Reuses an open connection."""
         async with self._lock(job):
             connection = self._stop_ending(job)
             if connection is None or connection.endpoint != endpoint:

@@ -24,11 +24,11 @@ class Known(Protocol):
 
     @property
     def guest(self) -> str:
-        """Distinguishes the guest from others that had the same id. It changes with ``vmgenid``."""
+        """A hash that tells the guest from earlier guests with the same id. It changes with ``vmgenid``."""
 
     @property
     def uuid(self) -> str:
-        """The guest's SMBIOS UUID, or an empty text. It does not change in a rollback or failover."""
+        """The guest's SMBIOS UUID (empty if it has none). A rollback or failover does not change it."""
 
 
 def same_guest(one: Known, other: Known) -> bool:
@@ -41,7 +41,7 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
 
     id: str
     at: float
-    """The time by the source's clock, in Unix seconds. It does not decide the order of a replica's points."""
+    """When the point was taken, in Unix seconds of the source's clock. Points are not ordered by it."""
     disks: Mapping[str, str]
     """The volume of each disk, by the disk's key."""
     config: str = ""
@@ -51,7 +51,7 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def snapshot(self) -> str:
-        """The name of the volumes' snapshots."""
+        """The name of this restore point's snapshot on each volume."""
         return PREFIX + self.id
 
 
@@ -61,14 +61,14 @@ class Replica(msgspec.Struct, frozen=True, kw_only=True):
     job: str
     vmid: int
     guest: str
-    """Distinguishes the guest from others that had the same id."""
+    """A hash that tells the guest from earlier guests with the same id (``failover.identity``)."""
     uuid: str = ""
     source: str = ""
-    """The node that was the last source."""
+    """The node from which the last run came."""
     volumes: Mapping[str, tuple[str, int]] = {}
-    """The volume of each disk and its size in bytes."""
+    """Maps each disk's key to its volume id on the target and the volume's size in bytes."""
     made: tuple[str, ...] = ()
-    """All volumes that were reserved for this replica, and so may exist."""
+    """The ids of all volumes of this replica. Each is recorded before its creation, so it may not exist."""
     points: tuple[Point, ...] = ()
     """The restore points, the oldest first."""
 
@@ -92,7 +92,8 @@ class Send(Enum):
 def how(replica: Replica, key: str, *, fresh: bool, incremental: bool) -> Send:
     """Return how to send a disk.
 
-    ``fresh``: its volume is new. ``incremental``: the writes since the newest restore point are known.
+    ``fresh`` says that the disk's volume on the target is new. ``incremental`` says that a dirty bitmap has
+    recorded the writes since the newest restore point.
     """
     if fresh:
         return Send.WHOLE
@@ -114,9 +115,9 @@ def grown(replica: Replica, sizes: Mapping[str, int]) -> set[str]:
 
 
 def completed(replica: Replica, point: Point, keep: int, held: Collection[str] = ()) -> Replica:
-    """Return the record with a new restore point of the volumes, and at most ``keep`` restore points.
+    """Return the replica's record with ``point`` added, keeping only the newest ``keep`` restore points.
 
-    Points whose ids are in ``held`` are kept as long as they are being read.
+    Older points whose ids are in ``held`` are kept too, because they are being read.
     """
     disks = {key: volume for key, (volume, _) in replica.volumes.items()}
     points = (*replica.points, msgspec.structs.replace(point, disks=disks))
@@ -133,8 +134,8 @@ def named(replica: Replica, id: str) -> Point | None:
 def space(replica: Replica) -> dict[str, int]:
     """Return roughly how many bytes the removal of each restore point would free, by the point's id.
 
-    Removing a point frees the data that the next run overwrote, so the estimate is the amount that run sent.
-    The newest point shares all data with the volumes.
+    Removing a point frees the data that the next run overwrote, so the estimate is the number of bytes that
+    the next run sent. The estimate for the newest point is 0, because it shares all data with the volumes.
     """
     later = [each.sent for each in replica.points[1:]]
     return {each.id: size for each, size in zip(replica.points, [*later, 0], strict=False)}

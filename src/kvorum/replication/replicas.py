@@ -94,13 +94,13 @@ class Replicas:
         self._volumes = volumes
         self._folder = folder
         self._tidied: set[str] = set()
-        """The jobs whose volumes have only the snapshots of restore points."""
+        """The jobs whose replicas are known to have no leftover volumes or snapshots."""
         self.changed = asyncio.Event()
         """Set when a record was written."""
         self._begun = set[str]()
         """The jobs whose volumes are being written."""
         self._expired: dict[str, tuple[Point, ...]] = {}
-        """The restore points whose snapshots have to be removed."""
+        """Maps job ids to the expired restore points whose snapshots ``clean_up`` still has to remove."""
         self._held: Counter[tuple[str, str]] = Counter()
         """The number of readers of each restore point, by job and id."""
         self._written: dict[str, Replica] = {}
@@ -134,7 +134,8 @@ class Replicas:
     async def begin(self, guest: Replica, disks: Mapping[str, Disk]) -> tuple[Replica, set[str]]:
         """Prepare a job's volumes for writing. ``guest`` is the record of a new replica, without volumes.
 
-        Returns the record, and the disks whose volumes are empty. Raises ``KvorumError``.
+        Returns the replica's updated record, and the keys of the disks whose volumes are new and empty.
+        Raises ``KvorumError``.
         """
         job, sizes = guest.job, _sizes(disks)
         found = await self.current(job)
@@ -174,9 +175,9 @@ class Replicas:
         return now, fresh
 
     def point(self, job: str, id: str) -> tuple[Replica, Point]:
-        """Return a restore point with its record, or the newest one for an empty id. Blocks.
+        """Return a job's replica record and its restore point ``id`` (the newest if empty). Blocks.
 
-        Raises ``ReplicationError`` if there is none.
+        Raises ``ReplicationError`` if there is no such restore point.
         """
         found = self.read(job)
         point = core.named(found, id) if found is not None else None
@@ -187,7 +188,7 @@ class Replicas:
 
     @contextlib.contextmanager
     def holding(self, job: str, id: str) -> Iterator[None]:
-        """Keep a restore point while the context is open, however many new ones are made."""
+        """Prevent a restore point from expiring while the context is open."""
         self._held[job, id] += 1
         try:
             yield
@@ -201,7 +202,9 @@ class Replicas:
     async def complete(
         self, job: str, point: Point, keep: int = 1, inside: OpenVolumes | None = None
     ) -> Replica:
-        """Make a restore point of the volumes' present content. ``inside`` is the process that has them open.
+        """Make a restore point of the volumes' present content.
+
+        If a process has volumes open for writing, ``inside`` takes the snapshots of these volumes.
 
         Raises ``KvorumError``.
         """
@@ -226,7 +229,7 @@ class Replicas:
     async def clean_up(self, job: str, inside: OpenVolumes | None = None) -> None:
         """Remove the snapshots and volumes made obsolete by the last ``complete``. Raises ``KvorumError``.
 
-        If this is interrupted, the next ``begin`` does it.
+        If this is interrupted, the next ``begin`` finishes the clean-up.
         """
         now, expired = await self.current(job), self._expired.pop(job, None)
         if now is None or expired is None:
@@ -255,10 +258,11 @@ class Replicas:
         volumes: Mapping[str, tuple[str, int]],
         renamed: Callable[[str, str], None] = lambda old, new: None,
     ) -> None:
-        """Turn volumes that are no longer used into a new replica. ``volumes`` has their names and sizes.
+        """Turn the volumes that a guest has left on this node into a new replica.
 
-        ``renamed`` is called with each volume's old and new name, and may block. The next run finds the
-        differences. Raises ``KvorumError``.
+        ``volumes`` maps each disk's key to its volume id and size. ``renamed`` is called with each volume's
+        old and new name, and may block. The next run compares the volumes with the guest's disks. Raises
+        ``KvorumError``.
         """
         if await self.current(job) is not None:
             raise ReplicationError(f"replication job {job} already has a replica on this node")
@@ -305,7 +309,10 @@ class Replicas:
             await asyncio.to_thread(self._record(job).remove)
 
     async def _tidy(self, now: Replica) -> Replica:
-        """Remove what no restore point needs. What can't be removed now is removed the next time."""
+        """Remove the volumes and snapshots that the replica no longer needs. Returns the updated record.
+
+        If a removal fails, the next call tries again.
+        """
         gone = []
         for volume in now.made:
             if volume in core.unneeded(now):
@@ -353,7 +360,7 @@ def _rest(job: str, key: str) -> str:
 
 
 async def _all(works: Iterable[Awaitable[None]]) -> None:
-    """Run all at the same time, and wait for all of them even if one fails. Then raise the first error."""
+    """Await all of ``works`` concurrently, even if one fails. Then raise the first error, if any."""
     done = await asyncio.gather(*works, return_exceptions=True)
     if failed := next((each for each in done if each is not None), None):
         raise failed

@@ -41,7 +41,7 @@ class Rollback:
         self._storages = storages
         self._sender = sender
         self._folder = folder
-        """Has a file for each guest that was locked for a rollback, but whose disks are not saved yet."""
+        """The folder with a marker file for each guest whose rollback has not saved the old disks yet."""
 
     def check(self, vmid: int) -> GuestConfig:
         """Raise ``KvorumError`` if the guest can't be rolled back now. Changes nothing."""
@@ -133,7 +133,7 @@ class Rollback:
     async def _own(
         self, config: GuestConfig, wanted: Collection[str], log: TaskLog
     ) -> AsyncIterator[Mapping[str, PointDisk]]:
-        """Yield those of the guest's disks that are ``wanted``, for writing."""
+        """Open the guest's replicated disks whose keys are in ``wanted`` for writing. Yields them by key."""
         disks, nodes = replicated(config, self._storages), {}
         for key in sorted(disks.keys() ^ wanted):
             which = "the VM" if key in wanted else "the restore point"
@@ -162,7 +162,7 @@ class Rollback:
 
 
 def _clear_end(disk: PointDisk, then: PointDisk) -> None:
-    """Clear the part by which a disk has grown since the restore point. Blocks."""
+    """Zero the space that was added to a disk after the restore point was taken. Blocks."""
     with disk.open() as target:
         for each in target.extents(start=size_of(then)):
             if each.data:

@@ -84,14 +84,14 @@ class Runner:
         self._runs: dict[str, asyncio.Task[Ended]] = {}
         self._woken = asyncio.Event()
         self._next: dict[str, asyncio.Future[_Run | None]] = {}
-        """A future for each awaited next run, by job. Its result is ``None`` if the job is removed first."""
+        """Maps job ids to futures that yield the job's next run, or ``None`` if the job is removed first."""
         self._present = frozenset[str]()
         """The nodes that were reachable at the last call of ``_look_for_targets``."""
         self._known = set[str]()
         """The jobs for which a guest on this node may have dirty bitmaps."""
 
     def status(self, id: str) -> dict[str, object]:
-        """Return the state of a job on this node, with the API's names."""
+        """Return a job's status fields for the API; empty if the job doesn't run on this node."""
         job = self._state.jobs.get(id)
         if job is None:
             return {}
@@ -105,7 +105,7 @@ class Runner:
         return row | ({"pid": os.getpid()} if job.running else {})
 
     def log(self, id: str) -> list[str]:
-        """Return the lines of a job's last run."""
+        """Return the log lines of a job's last run."""
         return self._logs[id].lines if id in self._logs else []
 
     def run_now(self, id: str) -> None:
@@ -120,7 +120,8 @@ class Runner:
     async def run(self, id: str, say: Callable[[str], None]) -> None:
         """Make a restore point of the guest's present disks, and pass the job's log to ``say``.
 
-        A run that is under way has older data, so this waits for the next one. Raises ``KvorumError``.
+        If a run is already under way, its data is too old, so this call waits for the following run. Raises
+        ``KvorumError``.
         """
         following = self._next.setdefault(id, asyncio.get_running_loop().create_future())
         self.run_now(id)
@@ -183,7 +184,8 @@ class Runner:
     def _look_for_targets(self) -> None:
         """Repeat failed jobs whose targets have returned.
 
-        A node counts as present when it is a member and its daemons publish their record again.
+        A target has returned once it is online in the cluster and its daemons publish their node record
+        again.
         """
         online = set(self._store.membership.online)
         present = frozenset(online & self._store.published(RECORD).keys())

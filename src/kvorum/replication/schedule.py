@@ -5,8 +5,8 @@ the same time. A job that becomes due during its own run starts again when that 
 are due than may run at once, the one that has waited longest is first.
 
 If another operation is using the guest, the job waits 5 s. A failed job is repeated after 5 s, and the pause
-doubles after each failure, up to five minutes. When its target is back, it is repeated at once, and the
-pauses start at 5 s again.
+doubles after each failure, up to five minutes. When the job's target comes back online, a failed job is
+repeated at once, and the pauses start at 5 s again.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class Job:
     failures: int = 0
     """The number of failures in a row."""
     retries: int = 0
-    """The number of failures in a row since the target was last away. It determines the pause."""
+    """The number of failures in a row since the target last came online. It determines the retry delay."""
     error: str = ""
 
 
@@ -60,14 +60,14 @@ class State:
 
 @dataclass(frozen=True, slots=True)
 class Configured:
-    """The enabled jobs of the guests that are here now, with their schedules."""
+    """An event that lists the enabled jobs of this node's guests. ``jobs`` maps job ids to schedules."""
 
     jobs: Mapping[str, CalendarEvent]
 
 
 @dataclass(frozen=True, slots=True)
 class Tick:
-    """Time has passed."""
+    """An event that only makes ``step`` check which jobs are due."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +79,7 @@ class Asked:
 
 @dataclass(frozen=True, slots=True)
 class TargetBack:
-    """The target of these jobs was away and has returned."""
+    """An event that reports that the target of these jobs is online again."""
 
     ids: Collection[str]
 

@@ -33,14 +33,14 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
     address: str
     port: int
     key: str
-    """The secret for TLS. Empty if the cluster's option ``migration`` has ``insecure``."""
+    """The secret for TLS. Empty if the cluster's transport type for replication is ``insecure``."""
     disks: tuple[str, ...] = ()
     synced: tuple[str, ...] = ()
-    """The disks whose snapshot makes all written data durable, so that the source needs no flush."""
+    """The keys of the disks that the source need not flush, because the target's snapshot syncs them."""
 
 
 class Served(OpenVolumes):
-    """The volumes that a qemu-storage-daemon has open for a source, and whose snapshots QEMU makes."""
+    """The volumes that a qemu-storage-daemon serves to a job's source. Takes their snapshots by QMP."""
 
     def __init__(self, job: str, endpoint: Endpoint, control: Path) -> None:
         self.keys = frozenset(endpoint.synced)
@@ -67,7 +67,7 @@ class Served(OpenVolumes):
         await self._execute([(delete, {"device": key, "name": name}) for key in keys])
 
     async def close(self) -> None:
-        """End the connection to the server."""
+        """Close the QMP connection to the storage daemon."""
         if self._monitor is not None:
             await self._monitor.close()
 

@@ -33,10 +33,10 @@ from kvorum.replication.target import BLOCK_BYTES, DIGEST_BYTES, Ready, Request,
 from kvorum.storage import Storages
 
 COMPARED_BYTES = 256 << 20
-"""The size of the range whose digests are requested at once."""
+"""How many bytes of a disk one request for the target's block digests covers."""
 CALL_S = 120.0
 BROKEN_S = 10.0
-"""The time within which a reused connection fails if it has broken since the last run."""
+"""If a reused connection fails within this time, it counts as stale, and a new connection is tried."""
 MIB = 1 << 20
 
 
@@ -64,7 +64,7 @@ class Sender:
         self.folder = run
         self._connections = Connections(run)
         self._sent: dict[tuple[str, str], str] = {}
-        """The restore point of each job's last run, by job and target. Missing if that run has failed."""
+        """Maps (job id, target) to the id of the last run's restore point. A failed run leaves no entry."""
 
     async def close(self) -> None:
         """Close the connections to the targets."""
@@ -73,8 +73,8 @@ class Sender:
     async def run(self, job: Job, log: TaskLog, *, beside: str = "") -> Sent:
         """Make a restore point on the job's target. Raises ``KvorumError``; the guest keeps running.
 
-        The restore point with the id ``beside`` is kept even if it would expire. While the guest is locked
-        for a rollback, only the rollback's own run is made, which is the one with ``beside``.
+        The restore point with the id ``beside`` is kept even if it would expire. Only rollbacks pass
+        ``beside``. A run without it raises ``GuestLocked`` while the guest is locked for a rollback.
         """
         config = self._manager.registry.config(job.vmid)
         disks = replicated(config, self._storages)
@@ -179,7 +179,7 @@ class Sender:
 
 
 def tracker(id: str) -> str:
-    """Return the name under which QEMU records a guest's writes for a job."""
+    """Return the prefix of the names of a job's dirty bitmaps, such as ``replication-100-0``."""
     return f"replication-{id}"
 
 

@@ -1,4 +1,8 @@
-"""Stores replicas in a format with snapshots, on the local storage with the same name as the source's."""
+"""Implements the volume operations of replicas on this node's storages.
+
+Each volume is created on the storage with the same name as on the source, in a format that supports
+snapshots.
+"""
 
 from __future__ import annotations
 
@@ -79,7 +83,7 @@ class StorageVolumes(Volumes):
         await self._of(volume).delete_snapshot(VolumeId.parse(volume), name)
 
     async def _forget_snapshots(self, volume: str, config: str) -> None:
-        """Remove the snapshots of restore points from a guest's disk, except for those that the guest lists.
+        """Remove restore point snapshots from a guest's disk, unless its configuration lists them.
 
         Snapshots of a disk in use are not removed.
         """

@@ -104,7 +104,7 @@ async def take_over(
 async def raw_tpm_state(
     storages: Storages, vmid: int, volume: VolumeId, under_way: VolumeOperation
 ) -> VolumeId:
-    """Return the state of a TPM in a raw volume, because swtpm writes no other format.
+    """Copy a TPM's state to a new raw volume and return that volume, because swtpm supports only raw.
 
     If the volume is raw already, it is returned unchanged.
     """
@@ -120,9 +120,10 @@ async def raw_tpm_state(
 def taken_over(
     config: GuestConfig, replica: Replica, point: Point, local: Callable[[Disk], bool]
 ) -> tuple[GuestConfig, list[str]]:
-    """Return the configuration with the restore point's volumes, and a warning for each missing part.
+    """Return the configuration with the restore point's volumes, and a list of warnings.
 
-    ``local`` returns whether a disk was only on the lost node. Pure.
+    The warnings name the disks and snapshots that the replica lacks. ``local`` returns whether a disk was
+    only on the lost node. Pure.
     """
     lines = []
     for name in tree.snapshots(config):

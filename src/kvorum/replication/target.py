@@ -54,7 +54,7 @@ class Ready(msgspec.Struct, frozen=True, kw_only=True):
 
     replica: Replica
     fresh: tuple[str, ...]
-    """The disks whose volumes are empty."""
+    """The keys of the disks whose volumes on the target are new and empty."""
 
 
 class Receiver:
@@ -77,13 +77,13 @@ class Receiver:
         self._serving: dict[str, contextlib.AsyncExitStack] = {}
         self._served: dict[str, Served] = {}
         self._opened = set[str]()
-        """The jobs whose present run has opened the volumes. Its data may not be durable yet."""
+        """The jobs whose current run has opened the volumes for writing, and may have unsynced data."""
         self._after: dict[str, asyncio.Task[None]] = {}
-        """The task that cleans up and later closes the volumes, for each job's last run."""
+        """Each job's background task, which cleans up after the last run and later closes the volumes."""
         self._completed_at: dict[str, float] = {}
         self._locks: dict[str, asyncio.Lock] = {}
         self.before_first: Callable[[Request], Awaitable[None]] | None = None
-        """Called before a run begins, to reuse disks on this node. It may raise ``KvorumError``."""
+        """A callback that reuses the guest's old local disks before a run. It may raise ``KvorumError``."""
         self.renamed: Callable[[str, str], None] = lambda old, new: None
         """Called with the old and new name of a disk that has become a replica's volume. It may block."""
 
@@ -150,8 +150,8 @@ class Receiver:
     async def show(self, job: str, point: str) -> Endpoint:
         """Serve a restore point for reading until ``end`` or the next run. Raises ``KvorumError``.
 
-        Serving may roll the volumes back, so the guest must be off. No dirty bitmap tracks its writes then,
-        so the next run compares the volumes with its disks and corrects them, whatever they contain.
+        This may roll the replica's volumes back, so the guest must be off. A stopped guest has no dirty
+        bitmap, so the next run compares the volumes with the guest's disks and corrects every difference.
         """
         async with self.alone(job):
             await self._check_replica(job)
@@ -178,7 +178,7 @@ class Receiver:
     async def complete(
         self, job: str, point: str, at: float, config: str, sent: int = 0, beside: str = ""
     ) -> Replica:
-        """Make a restore point of what was sent. The point ``beside`` is kept even if it would expire.
+        """Make a restore point from the received data. The point with the id ``beside`` does not expire.
 
         Expired restore points are removed afterwards, before anything else is done with the replica. Raises
         ``KvorumError``.
@@ -267,7 +267,7 @@ class Receiver:
             await self._end(job)
 
     def _transport(self) -> dict[str, str]:
-        """Return the cluster's option ``replication``, with the parts that it lacks from ``migration``."""
+        """Return the cluster's option ``replication``, with defaults taken from the option ``migration``."""
         return cluster_transport(self._store) | cluster_transport(self._store, "replication")
 
     def _tls(self, job: str) -> Path | None:
@@ -306,7 +306,7 @@ class Receiver:
         }
 
     def _address(self) -> str:
-        """Return this node's address in the network for replication, or else the one on its first link."""
+        """Return this node's address in the replication network, or its cluster address if none is set."""
         if wanted := self._transport().get("network", ""):
             found = network.within(wanted, network.own_addresses())
             if len(found) != 1:
@@ -319,7 +319,7 @@ class Receiver:
 
 
 def digests(source: NbdClient, offset: int, length: int) -> bytes:
-    """Return the digests of a range's blocks, joined. Blocks."""
+    """Return the concatenated digests of the 64 KiB blocks in a range of a disk. This call blocks."""
     found = []
     for at in range(offset, min(offset + length, source.size), BLOCK_BYTES):
         block = source.read(at, min(BLOCK_BYTES, source.size - at))

@@ -44,7 +44,7 @@ class PointParameters(ReplicaPath):
 
 @method("POST", f"{_PATH}/newest", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def newest(ctx: Context, p: ReplicaPath) -> str:
-    """Return the id of the newest restore point, or an empty text."""
+    """Return the id of the newest restore point; empty if there is none."""
     replica = await ctx.service(Receiver).replicas.current(p.id)
     return replica.newest.id if replica is not None and replica.newest is not None else ""
 
