@@ -1,8 +1,8 @@
-"""Receives files for a storage from uploads and downloads.
+"""Writes uploaded and downloaded files to a storage.
 
 A file is written under a hidden name beside its destination, and its checksum is calculated along the way.
-The file gets its final name when it is complete. Until then, ``HalfMade`` has a record of it. Hidden files
-older than a day are removed when the next file arrives, even if they have no record.
+The file gets its final name when it is complete. Until then, ``HalfMade`` keeps a record of the incomplete
+file. Hidden files older than a day are removed when the next file arrives, even if they have no record.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ def file_name(content: str, given: str) -> str:
 
 
 def place(kind: StorageKind, content: str, given: str) -> tuple[VolumeId, Path]:
-    """Returns the volume for a received file, and its path.
+    """Returns the volume id and the path under which a received file will be stored.
 
     Raises ``ParameterError`` for an invalid name, and ``StorageError`` if the storage does not allow this
     content.
@@ -79,13 +79,13 @@ def place(kind: StorageKind, content: str, given: str) -> tuple[VolumeId, Path]:
 
 
 class Access(Protocol):
-    """Runs a blocking module-level function. See ``StorageKind.access``."""
+    """The signature of ``StorageKind.access``, which runs a blocking function on a storage's files."""
 
     def __call__(self, function: Callable[..., T], /, *arguments: Any) -> Coroutine[Any, Any, T]: ...
 
 
 class Arrival:
-    """One file that is being received for ``path``."""
+    """An upload or download in progress, whose destination is ``path``."""
 
     def __init__(
         self,
@@ -141,7 +141,7 @@ class Arrival:
             raise
 
     async def drop(self) -> None:
-        """Remove the received data, if it exists. If its storage does not answer, this is done later."""
+        """Remove the partial file, if any. If the storage does not answer, ``HalfMade`` removes it later."""
         await asyncio.shield(self._drop())
 
     async def _drop(self) -> None:
@@ -173,7 +173,7 @@ class Arrival:
 
 
 def _prepare(path: Path) -> None:
-    """Create the folder, and remove partial files older than a day from it."""
+    """Create the destination folder, and remove the partial files in it that are older than a day."""
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         for old in path.parent.glob(f"{_PREFIX}*"):

@@ -1,7 +1,7 @@
 """Stores the attributes of a backup in files beside it.
 
-``FILE.notes`` has the notes, an empty ``FILE.protected`` protects the backup, and ``FILE.verified`` has the
-result of its last restore test.
+``FILE.notes`` contains the notes, and ``FILE.verified`` the result of the last restore test. If the empty
+file ``FILE.protected`` exists, the backup is protected against removal.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ SUFFIXES = frozenset((".notes", ".protected", ".verified", ".log", ".part"))
 
 
 class Attributes(TypedDict, total=False):
-    """The attributes in a volume's row."""
+    """The fields of ``Volume`` that only backups have."""
 
     notes: str
     protected: bool
@@ -29,7 +29,7 @@ class Attributes(TypedDict, total=False):
 
 
 def read(path: Path, content: str) -> Attributes:
-    """Returns the attributes of a backup. Empty for other content."""
+    """Returns the attributes of a backup, or an empty dict for any other type of content."""
     if content != "backup":
         return {}
     found = Attributes(protected=_protection(path).exists())

@@ -1,4 +1,4 @@
-"""Calculates the speed limit of a copy (``bwlimit``) from those of the cluster and the storages. Pure.
+"""Calculates the bandwidth limit of a disk copy from the ``bwlimit`` of the cluster and the storages. Pure.
 
 - A storage's own limit replaces that of the cluster, and a limit for the operation replaces the ``default``.
 - The smallest limit of all involved storages applies.
@@ -25,7 +25,7 @@ class UsedStorage:
     """A storage that a copy reads or writes."""
 
     bwlimit: str
-    """The storage's own setting, or ""."""
+    """The storage's ``bwlimit`` setting, or "" if it has none."""
     exceeds: bool
     """Whether the user may exceed this storage's limit."""
 
@@ -40,9 +40,9 @@ def check(text: str) -> None:
 
 
 def rate_kib_s(operation: str, asked: int | None, cluster: str, touched: Iterable[UsedStorage]) -> int:
-    """Returns the limit of a copy that uses these storages.
+    """Returns the bandwidth limit in KiB/s for a copy that reads or writes the storages in ``touched``.
 
-    ``asked`` is the limit that the user requested.
+    ``asked`` is the limit that the user requested, and ``cluster`` is the cluster's ``bwlimit`` setting.
     """
     common = _limit(cluster, operation)
     binding = [] if asked is None else [asked]
@@ -55,7 +55,7 @@ def rate_kib_s(operation: str, asked: int | None, cluster: str, touched: Iterabl
 
 
 def _limit(text: str, operation: str) -> int | None:
-    """Returns a setting's limit for an operation, or ``None`` if it has none or is invalid."""
+    """Returns the limit for an operation in a ``bwlimit`` string; ``None`` if it is missing or invalid."""
     try:
         limits = property_string.parse(text) if text else {}
         found = limits.get(operation, limits.get("default"))

@@ -200,7 +200,10 @@ def _snapshots(top: Path) -> list[Path]:
 
 
 def _coming(top: Path) -> Path:
-    """Returns the temporary path for a rollback. It holds the new disk, and after the swap the old one."""
+    """Returns the path of the temporary subvolume that a rollback uses.
+
+    The subvolume first holds the restored disk. After it is swapped with the disk, it holds the old content.
+    """
     return top.with_name(f".{top.name}.rollback")
 
 
@@ -239,7 +242,8 @@ def _rename(old: Path, new: Path) -> None:
                 raise StorageError(f"'{new}' already exists, so '{old}' keeps its name")
             make_folder(new.parent)
             for each in _snapshots(old):
-                # A read-only subvolume can't be moved to another directory, so copy its content.
+                # A read-only subvolume can't be moved to another directory, so snapshot it there and delete
+                # the original.
                 with contextlib.suppress(FileExistsError):
                     subvolumes.snapshot(each, _snapshot(new, each.name.partition("@")[2]), read_only=True)
                 subvolumes.delete(each)

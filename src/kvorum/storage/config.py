@@ -23,13 +23,13 @@ FILE = "storage.cfg"
 CONTENT_TYPES = ("images", "rootdir", "vztmpl", "iso", "backup", "snippets", "import", "none")
 
 _COMMON = ("content", "nodes", "disable", "bwlimit")
-"""The keys of every kind."""
+"""The settings that every kind of storage accepts."""
 BOOLEANS = ("shared", "disable", "mkdir", "create-base-path", "create-subdirs", "nocow", "sparse")
 OTHER_BOOLEANS = (
     "fuse", "krbd", "nowritecache", "saferemove", "skip-cert-verification", "snapshot-as-volume-chain",
     "tagged_only",
 )  # fmt: skip
-"""The boolean settings that have no effect here, including those of unsupported kinds."""
+"""The boolean settings that have no effect in Kvorum, including those of unsupported kinds of storage."""
 NUMBERS = ("max-protected-backups", "maxfiles", "port", "saferemove-stepsize")
 _WITHOUT_EFFECT = {
     "max-protected-backups": "the number of protected backups is not limited",
@@ -44,14 +44,14 @@ _FORMS: Mapping[str, tuple[Callable[[str], object], str]] = {
         f"numbers of KiB/s such as clone=1000, for {', '.join(bandwidth.OPERATIONS)}",
     ),
 }
-"""For each setting that all kinds check alike: its parser, and a description of the allowed values."""
+"""Maps each setting whose format is the same for all kinds to its parser and a text on the allowed values."""
 
 
 _TYPES = frozenset(KINDS) | {
     "cephfs", "cifs", "esxi", "glusterfs", "iscsi", "iscsidirect", "lvm", "lvmthin", "nfs", "pbs", "rbd",
     "zfs",
 }  # fmt: skip
-"""All kinds that administrators may know, including those that are not supported here."""
+"""The storage types that may appear in storage.cfg, including those that Kvorum does not support."""
 _KEYS = frozenset({
     "authsupported", "base", "blocksize", "bwlimit", "comstar_hg", "comstar_tg", "content",
     "content-dirs", "create-base-path", "create-subdirs", "data-pool", "datastore", "disable", "domain",
@@ -63,7 +63,7 @@ _KEYS = frozenset({
     "skip-cert-verification", "smbversion", "snapshot-as-volume-chain", "sparse", "subdir",
     "tagged_only", "target", "thinpool", "username", "vgname", "zfs-base-path",
 })  # fmt: skip
-"""The setting names of all these kinds (`POST /storage`).
+"""The names of the settings of all storage types in ``_TYPES``, as `POST /storage` lists them.
 
 A line that begins with one of these names is never read as a section header.
 """
@@ -77,13 +77,13 @@ class StorageConfig:
     file: SectionFile = field(default=SectionFile(), compare=False, repr=False)
     """The parsed file, including the edits made since it was read."""
     problems: tuple[str, ...] = field(default=(), compare=False)
-    """All errors, each as a sentence."""
+    """The messages of all errors and warnings about the file."""
 
     @classmethod
     def parse(cls, text: str) -> StorageConfig:
         """Parse the text of the file.
 
-        Raises ``StorageConfigError`` if it has content but describes no storage.
+        Raises ``StorageConfigError`` if the text has errors and defines no storage at all.
         """
         return _parse(text)
 
@@ -96,7 +96,7 @@ class StorageConfig:
         return file.render()
 
     def get(self, storage: str) -> StorageEntry:
-        """Returns a storage. Raises ``StorageError`` with the existing names if it is unknown."""
+        """Returns a storage's entry. For an unknown id, raises ``StorageError`` with the known ids."""
         for entry in self.entries:
             if entry.id == storage:
                 return entry
@@ -158,7 +158,7 @@ def _parse(text: str) -> StorageConfig:
 
 
 def _entry(section: Section) -> StorageEntry:
-    """Returns the storage in a section, with its first error."""
+    """Converts a section to a ``StorageEntry``. The section's first error, if any, is stored in ``wrong``."""
     entry = StorageEntry(section.type, section.id, section.options, section)
     if section.problems:
         return replace(entry, wrong=f"{FILE} {section.problems[0]}")

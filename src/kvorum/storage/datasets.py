@@ -1,7 +1,7 @@
 """Operations on the datasets of disks in a ZFS pool. Each can be repeated after an interruption.
 
-A dataset that holds its disk as a file is mounted, and must be unmounted for a rename or a rollback. All
-functions block.
+Without zvols, each disk is a file in a mounted dataset, which must be unmounted for a rename or a rollback.
+All functions block.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ READING = "reading-"
 """The prefix of temporary datasets for reading a snapshot."""
 
 _MOUNTING = threading.Lock()
-"""Held while a dataset is unmounted for a moment, so that no activation mounts it."""
+"""Held while a dataset is briefly unmounted, so that activating the storage does not mount it too early."""
 _BEING_READ: set[str] = set()
 """The temporary datasets that this process is using. Any others are leftovers from before a restart."""
 
@@ -74,7 +74,7 @@ class Datasets:
                 self._mount(dataset)
 
     def make_base(self, dataset: str, base: str) -> None:
-        """Rename a disk to a base, and create the snapshot for its linked clones."""
+        """Rename a disk to its name as a template's disk, and create the snapshot for linked clones."""
         if dataset != base:
             self.rename(dataset, base)
         if BASE not in zfs.snapshots(base):
@@ -106,14 +106,14 @@ class Datasets:
 
 
 def reading_name() -> str:
-    """Returns a name for a temporary dataset in which a snapshot is read."""
+    """Returns a new name for a temporary clone of a snapshot, and marks that name as in use."""
     name = f"{READING}{secrets.token_hex(8)}"
     _BEING_READ.add(name)
     return name
 
 
 def end_reading(pool: str, name: str) -> None:
-    """Remove the temporary dataset."""
+    """Destroy a temporary clone that was named by ``reading_name``."""
     try:
         with contextlib.suppress(zfs.NoDataset):
             zfs.run("destroy", f"{pool}/{name}", patient=True)

@@ -32,7 +32,7 @@ def takes_direct_io(path: Path, format: str) -> bool:
 def guests_take_direct_io(path: Path, format: str) -> bool:
     """Returns whether QEMU can use a file with O_DIRECT as a guest's drive. Blocks.
 
-    btrfs is excluded if it uses checksums. A guest may change data while it is being written; then the
-    checksum does not match, and the data can't be read again.
+    The result is ``False`` for a file on btrfs that has checksums. A guest may change a buffer while the host
+    writes it. The checksum then does not match, and btrfs refuses to read the data.
     """
     return takes_direct_io(path, format) and not subvolumes.keeps_checksums(path)

@@ -1,9 +1,9 @@
 """The ``dir`` kind: images are files in a directory, ``images/VMID/vm-VMID-disk-N.FORMAT``.
 
 With ``shared 1``, the administrator declares that all nodes see the same directory (such as a manually
-mounted NFS, or a cluster file system). Each guest's QEMU runs with its own uid. So everyone can pass through
-``images`` and the guests' folders (0711) but only root can list them, and the files belong to the guest's uid
-(see guests.md).
+mounted NFS, or a cluster file system). Each guest's QEMU runs with its own uid. So ``images`` and the guests'
+folders have the mode 0711: every uid can traverse them, but only root can list them. The files belong to the
+guest's uid (see guests.md).
 """
 
 from __future__ import annotations
@@ -46,9 +46,9 @@ FOLDER_KEYS = (
 
 _FORMATS = ("raw", "qcow2")
 _VMDK = re.compile(r"\d+/[A-Za-z0-9_.-]+\.vmdk")
-"""A disk in VMware's format. It can only be imported into a new disk."""
+"""Matches the name of a disk in VMware's format. Such a disk can only be imported into a new disk."""
 _ARCHIVE = re.compile(r"\.((?:vma|tar|tgz)(?:\.(?:zst|gz|lzo|bz2))?)$")
-"""The format of a backup, with its compression."""
+"""Matches the extension of a backup archive, including its compression, such as ``.vma.zst``."""
 _FOLDERS = {
     "iso": "template/iso",
     "vztmpl": "template/cache",
@@ -300,7 +300,7 @@ class DirectoryStorage(DiskStorage):
         return disk
 
     def _resting_on(self, base: DiskName) -> list[VolumeId]:
-        """Returns the linked clones of a base, by the backing files in their images."""
+        """Returns the linked clones of a base. Finds them by reading the backing file of each qcow2 image."""
         found = []
         for path in sorted(self._images.glob("[0-9]*/*.qcow2")):
             disk = DiskName.parse(f"{path.parent.name}/{path.name}")
@@ -344,9 +344,10 @@ class DirectoryStorage(DiskStorage):
         return sorted(volumes, key=lambda volume: volume.volid)
 
     def _backup(self, path: Path, vmid: int | None) -> list[Volume]:
-        """Returns a list with a backup's entry; empty if the file is not a backup or is another guest's.
+        """Returns a backup file as a list of one ``Volume``.
 
-        The guest id and the time are taken from the file name.
+        The list is empty if the file is not a backup, or if ``vmid`` is given and the backup is not that
+        guest's. The guest id and the time are taken from the file name.
         """
         if path.suffix in attributes.SUFFIXES:
             return []
@@ -373,7 +374,7 @@ class DirectoryStorage(DiskStorage):
     def _volume(
         self, path: Path, name: str, content: str, format: str, vmid: int | None, parent: str = ""
     ) -> list[Volume]:
-        """Returns the entry of one file, or nothing if it was just removed or is a directory."""
+        """Returns a file as a list of one ``Volume``; empty if it is gone or is not a regular file."""
         try:
             stat = path.stat()
             size = disk_files.virtual_size(path, format, stat.st_size)
@@ -409,9 +410,9 @@ def _mount_point(entry: StorageEntry) -> Path | None:
 
 
 def _chosen_folders(entry: StorageEntry) -> Mapping[str, str]:
-    """Returns the folders in ``content-dirs`` by type of content.
+    """Parses the setting ``content-dirs`` into a mapping from content type to folder.
 
-    Raises ``ValueError`` for an invalid one, or one outside the storage.
+    Raises ``ValueError`` for an unknown content type, and for a folder outside the storage.
     """
     text = entry.options.get("content-dirs", "")
     chosen = property_string.parse(text) if text else {}

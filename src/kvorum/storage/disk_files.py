@@ -27,7 +27,7 @@ def backing(path: Path, format: str) -> str:
 
 
 def make_folder(folder: Path) -> None:
-    """Create a guest's folder. Every guest's uid can pass through it, but only this user can list it."""
+    """Create a guest's folder with mode 0711, so that every uid can traverse it but only we can list it."""
     folder.mkdir(parents=True, exist_ok=True)
     for directory in (folder, folder.parent):
         if directory.stat().st_uid == os.geteuid():
@@ -64,7 +64,8 @@ def remove(path: Path, is_disk: bool) -> bool:
         except FileNotFoundError:
             there = False
         if is_disk:
-            # Do this at once, so that a daemon that is killed during the sync leaves no empty folder.
+            # Remove the folder before the fsync, so that a daemon that is killed during the fsync leaves no
+            # empty folder.
             with contextlib.suppress(OSError):
                 path.parent.rmdir()
         _make_removal_last(path)
@@ -79,7 +80,10 @@ def _make_removal_last(path: Path) -> None:
 
 
 def make_passable(path: Path) -> None:
-    """Create a directory and its parents. Guests' uids can pass through, whatever the umask."""
+    """Create a directory and its missing parents with mode 0755, so that guests' uids can traverse them.
+
+    The umask has no effect.
+    """
     missing = [folder for folder in (path, *path.parents) if not folder.exists()]
     for folder in reversed(missing):
         folder.mkdir(exist_ok=True)

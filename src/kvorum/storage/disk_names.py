@@ -1,4 +1,4 @@
-"""The names of disks on file-based storages, which also name the base of a linked clone.
+"""Parses and builds the names of disks on file-based storages.
 
 The format is ``VMID/vm-VMID-disk-N.FORMAT``. A template's disk is ``100/base-100-disk-0.qcow2``. The name of
 a linked clone begins with its base: ``100/base-100-disk-0.qcow2/101/vm-101-disk-0.qcow2``, and its file is

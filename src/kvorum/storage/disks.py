@@ -1,8 +1,9 @@
 """Creates guests' disks, in the same way for every kind of storage.
 
-The steps are: check, choose a name, record it, create the disk and fill it. If a step fails, the disk is
-removed. A kind defines the names of its disks, the numbers in use, and how to create a disk atomically, so
-that two callers can't get the same one. Programs of the host run in a thread, with a deadline.
+The steps are: check the request, choose a name, record the name, create the disk and fill it. If a step
+fails, the disk is removed. Each kind of storage defines how its disks are named, which disk numbers are in
+use, and how a disk is created atomically, so that two callers can't get the same disk. External programs run
+in a thread, with a deadline.
 """
 
 from __future__ import annotations
@@ -28,19 +29,19 @@ _NUMBER = re.compile(r"(?:vm|base)-\d+-disk-(\d+)")
 class DiskStorage(StorageKind):
     """A storage on which guests' disks are created one by one, with the first free number."""
 
-    # For each kind
+    # Hooks for the kinds of storage
 
     @abstractmethod
     def _disk_name(self, vmid: int, base: str, format: str) -> str:
-        """Returns the volume's name for ``vm-VMID-disk-N``, or for the full name that a caller requests."""
+        """Returns the volume name of a new disk. ``base`` is ``vm-VMID-disk-N`` or the requested name."""
 
     @abstractmethod
     def _taken(self, vmid: int) -> frozenset[int]:
-        """Returns the disk numbers that a guest uses here. Blocks."""
+        """Returns the numbers N of a guest's ``disk-N`` volumes on this storage. Blocks."""
 
     @abstractmethod
     def _claim(self, volume: VolumeId, size_bytes: int) -> None:
-        """Create an empty disk. Raises ``FileExistsError`` if it exists, and ``OSError``. Blocks."""
+        """Create an empty disk. Blocks. Raises ``FileExistsError`` if it exists, or another ``OSError``."""
 
     async def _lay_out(self, volume: VolumeId, size_bytes: int) -> None:
         """Turn a new empty disk into an image of this size."""
@@ -48,10 +49,10 @@ class DiskStorage(StorageKind):
         await images.create(self.path(volume), format, size_bytes, self._preallocation(format))
 
     def _filling(self) -> tuple[str, ...]:
-        """Returns additional arguments of qemu-img for filling a new empty disk."""
+        """Returns the extra arguments that ``qemu-img convert`` needs to write into a newly created disk."""
         return ()
 
-    # For all kinds
+    # Code that all kinds share
 
     async def allocate(
         self,
@@ -148,8 +149,8 @@ class DiskStorage(StorageKind):
     ) -> VolumeId:
         """Create an empty disk named ``name``, or with the first free number.
 
-        ``base`` is the name of a linked clone's base. ``claim`` replaces ``_claim`` for creating the disk,
-        and raises the same errors.
+        ``base`` is the name of a linked clone's base. If ``claim`` is given, it creates the disk instead of
+        ``_claim``, and must raise the same errors.
         """
 
         def empty(volume: VolumeId) -> None:
@@ -209,7 +210,7 @@ def numbers(names: Iterable[str]) -> frozenset[int]:
 
 
 def still_needed(volume: VolumeId, resting: Sequence[VolumeId], most: int = 3) -> StorageError:
-    """Returns the error for removing a base that is in use. It names some of its clones."""
+    """Returns the error for removing a base that still has linked clones. Lists at most ``most`` of them."""
     more = f" and {len(resting) - most} more" if len(resting) > most else ""
     listed = ", ".join(f"'{each}'" for each in resting[:most]) + more
     return StorageError(

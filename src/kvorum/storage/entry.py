@@ -10,7 +10,7 @@ from kvorum.core import property_string
 from kvorum.core.sections import Section
 
 NETWORK_TYPES = frozenset(("cifs", "nfs"))
-"""The kinds on file servers. All nodes see the same data, and mount such storages below ``MOUNTS``."""
+"""The storage types on file servers. All nodes see the same data, and mount it below ``MOUNTS``."""
 MOUNTS = "/mnt/pve"
 
 
@@ -24,9 +24,12 @@ class StorageEntry:
     section: Section | None = field(default=None, compare=False, repr=False)
     """The section in storage.cfg, or ``None`` if the storage is not there yet."""
     wrong: str = field(default="", compare=False)
-    """The error in its settings, with the file, line, key and allowed values; empty if there is none."""
+    """The message for an error in the storage's settings, or "" if the settings are valid.
+
+    The message names the file, the line, the key and the allowed values.
+    """
     notice: str = field(default="", compare=False)
-    """A warning about storage.cfg, such as an ignored setting or a nearby error. The storage is usable."""
+    """A warning that leaves the storage usable, such as an ignored setting or a bad line near its section."""
 
     @property
     def line(self) -> int:
@@ -35,12 +38,12 @@ class StorageEntry:
 
     @property
     def path(self) -> str:
-        """The directory, for kinds that have one, else ""."""
+        """The storage's directory or mount point, or "" if it has none."""
         return self.options.get("path", f"{MOUNTS}/{self.id}" if self.type in NETWORK_TYPES else "")
 
     @property
     def content(self) -> tuple[str, ...]:
-        """The allowed types of content, sorted. Without the setting, most kinds allow disks."""
+        """The allowed types of content, sorted. The default is ``images,rootdir``; for restic, ``backup``."""
         default = "backup" if self.type == "restic" else "images,rootdir"
         return tuple(sorted(words(self.options.get("content", default))))
 
@@ -71,12 +74,15 @@ def words(text: str) -> list[str]:
 
 
 def flag(text: str | None) -> bool:
-    """Returns a boolean option. A missing one is false, and a key without a value is true."""
+    """Parses a boolean option. A missing option is false, and a key without a value is true."""
     return False if text is None else text == "" or property_string.boolean(text)
 
 
 def is_on(text: str | None) -> bool:
-    """Returns a boolean option, or ``False`` if its value is invalid (see ``StorageEntry.wrong``)."""
+    """Parses a boolean option like ``flag``, but returns ``False`` for an invalid value instead of raising.
+
+    ``StorageEntry.wrong`` reports the invalid value.
+    """
     try:
         return flag(text)
     except ValueError:

@@ -20,7 +20,7 @@ MAX_REDIRECTS = 5
 CHUNK_BYTES = 64 << 10
 
 May = Callable[[str], bool]
-"""A check of whether a download may connect to an IP address. It also applies after each redirect."""
+"""A function that says whether a download may connect to an IP address. Redirects are checked too."""
 
 
 def anywhere(address: str) -> bool:
@@ -29,7 +29,7 @@ def anywhere(address: str) -> bool:
 
 
 def shown(url: str) -> str:
-    """Returns a URL without its password, for logs and answers."""
+    """Returns a URL without its user name and password, for logs and API responses."""
     parts = urlsplit(url)
     host = parts.netloc.rpartition("@")[2]
     return urlunsplit(parts._replace(netloc=host))
@@ -44,7 +44,7 @@ class Offer(NamedTuple):
 
 
 async def look(url: str, verify: bool, proxy: str = "", may: May = anywhere) -> Offer:
-    """Returns the information about a file without downloading it. Raises ``StorageError``."""
+    """Returns a file's name, MIME type and size from a HEAD request. Raises ``StorageError``."""
     async with _asked("HEAD", url, verify, proxy, may) as answer:
         return _offer(answer)
 
@@ -57,9 +57,10 @@ async def fetching(
     progress: Callable[[float], None] = lambda fraction: None,
     may: May = anywhere,
 ) -> AsyncIterator[tuple[Offer, AsyncIterator[bytes]]]:
-    """Yields the information about the file, and its content.
+    """Starts a download, and yields the file's ``Offer`` and an iterator over its content.
 
-    ``progress`` gets the fraction from 0 to 1 if the length is known. Raises ``StorageError``.
+    If the server sends the size, ``progress`` is called with the completed fraction, from 0 to 1. Raises
+    ``StorageError``.
     """
     async with _asked("GET", url, verify, proxy, may) as answer:
         offer = _offer(answer)

@@ -35,7 +35,7 @@ class Note(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class HalfMade:
-    """The volumes and files that a node is creating. Their records are in ``directory``."""
+    """Tracks the volumes and files that this node is creating, with one record each in ``directory``."""
 
     def __init__(self, storages: Storages, directory: Path) -> None:
         self._storages = storages
@@ -73,7 +73,7 @@ class HalfMade:
         return intent
 
     def whole(self, intent: Intent[Note]) -> None:
-        """Remove the record of something that is complete or was removed. Blocks.
+        """Remove the record of a volume or file that is now complete or has been removed. Blocks.
 
         This must be durable: if the record reappeared after a power failure, a complete volume would be
         removed.
@@ -82,7 +82,7 @@ class HalfMade:
         self._intents.end(intent)
 
     def leave(self, intent: Intent[Note]) -> None:
-        """Keep the record of something that can't be removed now. ``settle`` removes it later."""
+        """Leave an incomplete volume or file that can't be removed now for ``settle`` to remove later."""
         self._intents.end(intent)
 
     @property
@@ -91,14 +91,17 @@ class HalfMade:
         return self._intents.under_way
 
     async def noted(self) -> list[Note | str]:
-        """Returns what was left incomplete. An unreadable record is returned as an error message."""
+        """Returns the records of the volumes and files that were left incomplete.
+
+        For a record that can't be read, the list contains an error message instead.
+        """
         return [record for _, record in await asyncio.to_thread(self._intents.unfinished)]
 
     async def settle(self, tell: Tell | None = None) -> None:
         """Remove the volumes and files that a failure or a restart of the daemon left incomplete.
 
-        Each removal and each failure goes to ``tell``, or to the log. What can't be removed now remains
-        recorded.
+        Each removal and each failure is reported to ``tell``, or else to the log. If a volume or file can't
+        be removed now, its record is kept for the next call.
         """
         await self._intents.finish(lambda found: self._remove(found, tell or log.info), tell)
 

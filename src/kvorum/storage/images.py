@@ -63,7 +63,7 @@ async def overlay(path: Path, base: str, base_format: str) -> None:
 
 
 async def make_snapshot(path: Path, name: str) -> None:
-    """Create a snapshot with an unused name inside a qcow2 image. Raises ``StorageError``."""
+    """Create an internal snapshot in a qcow2 image. ``name`` must not be in use. Raises ``StorageError``."""
     await _snapshot("-c", "make", path, name)
 
 
@@ -100,9 +100,9 @@ async def convert(
 ) -> None:
     """Copy an image, or its first ``size_bytes``, to a target.
 
-    ``target`` has qemu-img's arguments and ends with the target itself, such as ``("-O", "qcow2", "/path")``.
-    This has no deadline; cancelling it ends qemu-img. Raises ``StorageError`` if the copy fails, or if the
-    file system of the source or the target stops answering.
+    ``target`` contains qemu-img's output options followed by the destination, such as
+    ``("-O", "qcow2", "/path")``. The copy has no deadline, and cancelling the call kills qemu-img. Raises
+    ``StorageError`` if the copy fails, or if the file system of the source or the target stops answering.
 
     A snapshot inside the image can be copied while QEMU writes to the image, since the data of a snapshot is
     never overwritten (QEMU's qcow2.txt). A raw image is cloned with a reflink instead of copied if the file

@@ -15,7 +15,7 @@ _PROGRAM = "qemu-system"
 def check_free(name: str, path: Path, proc: Path = Path("/proc")) -> None:
     """Raise ``StorageError`` if a QEMU has ``path`` open. ``name`` is the volume's name for the message.
 
-    Blocks. It only sees processes that this user may inspect; root sees all.
+    Blocks. Only the processes that the current user may inspect are checked; for root, that is all of them.
     """
     try:
         wanted = _identity(path.stat())
@@ -32,5 +32,5 @@ def check_free(name: str, path: Path, proc: Path = Path("/proc")) -> None:
 
 
 def _identity(of: os.stat_result) -> tuple[int, int]:
-    """Returns an identifier that is equal for all names of a file, or for all names of a device."""
+    """Returns a key that identifies a file or block device, whichever path was used to reach it."""
     return (0, of.st_rdev) if stat.S_ISBLK(of.st_mode) else (of.st_dev, of.st_ino)

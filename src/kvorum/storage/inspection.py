@@ -58,9 +58,9 @@ async def inspect(path: Path, format: str | None = None, *, timeout: float = INF
 async def check_importable(path: Path | Part, *, raw: bool = False) -> ImageInfo:
     """Check that a file of unknown origin is a disk image that refers to no other file. Only reads.
 
-    With ``raw``, the caller has declared it a raw image, so unknown data is copied unchanged. Raises
-    ``NotADiskImage`` with the reason: not a regular file, an unknown format, a reference to another file, or
-    raw data without a partition table or file system.
+    With ``raw``, the caller declares that the file is a raw image, so it needs no partition table or file
+    system. Raises ``NotADiskImage`` with the reason: not a regular file, an unknown format, a reference to
+    another file, or raw data without a partition table or file system.
     """
     if isinstance(path, Part):
         info = await _inspect_part(path)
@@ -93,7 +93,10 @@ async def check_importable(path: Path | Part, *, raw: bool = False) -> ImageInfo
 
 
 async def _inspect_part(part: Part) -> ImageInfo:
-    """Inspect an image in an OVA. Only formats that contain all their data are opened."""
+    """Inspect an image inside an OVA. Refuses VMDK descriptor files and unknown data without opening them.
+
+    Only formats that keep their data in the image itself are passed to qemu-img.
+    """
     head = await asyncio.to_thread(_head, part, 128)
     if not head.startswith((b"KDMV", b"QFI\xfb", b"vhdxfile")) and head[0x40:0x44] != b"\x7f\x10\xda\xbe":
         if head.startswith(b"# Disk DescriptorFile"):
@@ -145,7 +148,7 @@ def _is_readable_image_file(path: Path) -> bool:
 
 
 def _foreign_file(path: Path | Part, info: ImageInfo) -> str | None:
-    """Returns the name of the other file with the image's data (qcow2 data-file, VMDK extents), if any."""
+    """Returns the external file in which an image keeps data (qcow2 data file, VMDK extent), or ``None``."""
     data = info.format_specific.get("data")
     if not isinstance(data, dict):
         return None
@@ -177,7 +180,7 @@ class _FileTold(msgspec.Struct):
 
 
 class _PartTold(msgspec.Struct):
-    """QEMU's description of a part of a file."""
+    """The JSON file name with which QEMU refers to a byte range of a file."""
 
     offset: int
     size: int

@@ -42,9 +42,9 @@ class SnapshotBy(Enum):
     """The component that takes the snapshot of a volume while a running guest uses it."""
 
     QEMU = "qemu"
-    """QEMU takes it, inside the image. ``StorageKind.snapshot`` works only for volumes not in use."""
+    """QEMU takes the snapshot, inside the image. ``StorageKind.snapshot`` works only on closed volumes."""
     STORAGE = "storage"
-    """The storage takes it, at any time. The caller must first pause and flush the guest's writes."""
+    """The storage takes the snapshot. The caller must first pause and flush the guest's writes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,9 +63,9 @@ class Capabilities:
     Rollbacks are always done by the storage, while the volume is closed.
     """
     copied_snapshots: frozenset[str] = frozenset()
-    """The formats in which small volumes, such as a TPM's state, get a file copy as their snapshot."""
+    """The formats whose snapshots are copies of the file. This is only for small volumes, like TPM state."""
     clones: frozenset[str] = frozenset()
-    """The formats of bases for which the storage supports linked clones."""
+    """The formats that a template's disk (a base) may have for the storage to make linked clones of it."""
     snapshot_clones: bool = False
     """Whether linked clones of snapshots are possible, and not only of bases."""
     thin: bool = False
@@ -73,10 +73,14 @@ class Capabilities:
     send_receive: bool = False
     """Whether the storage can send the difference between snapshots to another node."""
     owners: bool = True
-    """Whether a file can be given to the uid of a guest. Otherwise, only root can open it."""
+    """Whether a guest's uid can be made the owner of a file. If not, only root can open the files."""
 
     def snapshots_of(self, format: str, *, small: bool = False) -> SnapshotBy | None:
-        """Returns the component that takes snapshots of a volume in use; ``None`` if they are unsupported."""
+        """Returns whether QEMU or the storage takes snapshots of a volume in use with this format.
+
+        Returns ``None`` if the format has no snapshots. ``small`` says that the volume is small enough for
+        ``copied_snapshots``.
+        """
         if format in self.snapshots:
             return self.snapshots_by
         return SnapshotBy.STORAGE if small and format in self.copied_snapshots else None
@@ -84,7 +88,7 @@ class Capabilities:
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """The source for copying a volume, or its state in a snapshot, in qemu-img's terms."""
+    """The path, format and internal snapshot that qemu-img reads in order to copy a volume."""
 
     path: Path
     format: str
@@ -121,7 +125,7 @@ class StorageStatus(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Verification(msgspec.Struct, frozen=True, kw_only=True):
-    """The last restore test of a backup: whether the restored guest started."""
+    """The result of a backup's last restore test, which checks whether the restored guest starts."""
 
     state: Literal["ok", "failed"]
     time: int
@@ -133,7 +137,7 @@ class Verification(msgspec.Struct, frozen=True, kw_only=True):
 class Volume(msgspec.Struct, frozen=True, kw_only=True):
     """One volume of a storage.
 
-    ``size`` is the size for the guest and ``used`` the allocated space, in bytes.
+    ``size`` is the size that the guest sees, and ``used`` is the allocated space. Both are in bytes.
     """
 
     volid: str
@@ -171,7 +175,7 @@ class StorageKind(ABC):
 
     @classmethod
     def wrong(cls, entry: StorageEntry) -> Wrong | None:
-        """Returns an error in the settings for this kind, or ``None``. Does not access the storage."""
+        """Checks the settings specific to this kind; returns the first error or ``None``. Does no I/O."""
         return None
 
     def __init__(self, entry: StorageEntry) -> None:
@@ -203,14 +207,14 @@ class StorageKind(ABC):
         """
 
     async def while_it_answers(self, work: Coroutine[Any, Any, T]) -> T:
-        """Awaits ``work``, in which other programs access this storage's files, and returns its result.
+        """Awaits ``work`` and returns its result. Use this when other programs access the storage's files.
 
         If the storage is on a server that stops answering, this cancels the work and raises ``StorageError``.
         """
         return await work
 
     async def access(self, function: Callable[..., T], *arguments: object) -> T:
-        """Returns the result of a blocking function that accesses this storage's files.
+        """Runs a blocking function that accesses this storage's files, and returns its result.
 
         The function may run in another process, so it must be defined at module level. Raises the function's
         exceptions, and ``StorageError`` if the storage does not answer.
@@ -225,16 +229,16 @@ class StorageKind(ABC):
         """
 
     def location(self, volume: VolumeId) -> str:
-        """Returns a volume's location for display. Unlike ``path``, it also works if that is not a file."""
+        """Returns a volume's location for display. Unlike ``path``, this also works for restic backups."""
         return str(self.path(volume))
 
     @abstractmethod
     def format(self, volume: VolumeId) -> str:
-        """Returns the image format of a volume, by its name."""
+        """Returns the image format of a volume, which is derived from the volume's name."""
 
     @abstractmethod
     def check_new(self, format: str | None = None) -> str:
-        """Returns the format for a new image. ``format`` is the requested one. Does not access the storage.
+        """Returns the format for a new image: ``format`` if given, else the storage's default. Does no I/O.
 
         Raises ``StorageError`` if the storage does not allow images, or not this format.
         """
@@ -268,7 +272,7 @@ class StorageKind(ABC):
         """
 
     def handed_to(self, volume: VolumeId, vmid: int, rest: str = "") -> VolumeId:
-        """Returns the name of a volume after it is given to another guest, or raises ``StorageError``.
+        """Returns the id that a volume gets when it is reassigned to guest ``vmid``. Raises ``StorageError``.
 
         ``rest`` replaces the part of the name after the guest id, such as ``disk-3``. A base image can't be
         renamed, since linked clones may depend on it.
@@ -276,9 +280,10 @@ class StorageKind(ABC):
         raise StorageError(f"storage '{self.id}' can't reassign '{volume}' to another guest")
 
     async def hand_over(self, volume: VolumeId, vmid: int, rest: str = "") -> VolumeId:
-        """Give a volume to another guest, with the name from ``handed_to``, if that has not been done yet.
+        """Reassign a volume to another guest by renaming it as ``handed_to`` says. The call can be repeated.
 
-        Raises ``StorageError`` if the new name is in use, or if neither volume exists.
+        Returns the new id. Raises ``StorageError`` if the new name is in use, or if the volume exists under
+        neither name.
         """
         raise StorageError(f"storage '{self.id}' can't reassign '{volume}' to another guest")
 
@@ -293,12 +298,12 @@ class StorageKind(ABC):
         raise self._no_snapshots(volume)
 
     async def check_rollback(self, volume: VolumeId, name: str) -> None:
-        """Raise ``StorageError`` if the volume can't be rolled back to a snapshot, saying what to do."""
+        """Check that a volume can be rolled back to a snapshot. Raises ``StorageError`` with the reason."""
         if name not in await self.snapshots(volume):
             raise StorageError(f"'{volume}' has no snapshot '{name}'")
 
     async def rollback(self, volume: VolumeId, name: str) -> None:
-        """Roll back a volume that is not in use to a snapshot, including its size. The snapshot is kept.
+        """Restore the content and size of a closed volume from a snapshot. The snapshot is kept.
 
         Raises ``StorageError`` like ``check_rollback``.
         """
@@ -322,7 +327,7 @@ class StorageKind(ABC):
     # Bases and linked clones, for the formats in ``Capabilities.clones``
 
     def parent(self, volume: VolumeId) -> VolumeId | None:
-        """Returns the base of a linked clone by its name, or ``None``. Does not access the storage."""
+        """Returns the base named in a linked clone's id, or ``None`` for other volumes. Does no I/O."""
         return None
 
     def based(self, volume: VolumeId) -> VolumeId:
@@ -341,21 +346,23 @@ class StorageKind(ABC):
     ) -> VolumeId:
         """Create a linked clone of a base, or of a snapshot if the storage supports that.
 
-        Raises ``StorageError`` if that is not possible. Leaves nothing after an error or a cancellation.
+        Raises ``StorageError`` if the clone can't be made. After an error or a cancellation, no new volume
+        remains.
         """
         raise StorageError(f"storage '{self.id}' can't make linked clones of '{volume}'")
 
     async def clones(self, volume: VolumeId) -> tuple[VolumeId, ...]:
         """Returns the linked clones of a base or of a volume's snapshots.
 
-        ``free`` refuses while there are any.
+        ``free`` refuses to remove a volume that has linked clones.
         """
         return ()
 
     def reading(self, volume: VolumeId, snapshot: str | None = None) -> AbstractAsyncContextManager[Source]:
-        """Yields the source for a full copy, after checking that it refers to no other file.
+        """Yields the ``Source`` from which to copy a volume or its snapshot.
 
-        Without a snapshot, nobody may write to the volume. Raises ``StorageError``.
+        First checks that the image refers to no unexpected file. If no snapshot is given, nothing may write
+        to the volume during the copy. Raises ``StorageError``.
         """
         raise StorageError(f"storage '{self.id}' can't copy '{volume}'")
 
@@ -379,9 +386,9 @@ class StorageKind(ABC):
 
     @abstractmethod
     async def size(self, volume: VolumeId) -> int:
-        """Returns the size of a volume for the guest, in bytes.
+        """Returns the size of a volume as the guest sees it, in bytes.
 
-        Raises ``StorageError`` if it does not exist.
+        Raises ``StorageError`` if the volume does not exist.
         """
 
     @abstractmethod
@@ -408,5 +415,6 @@ class StorageKind(ABC):
     ) -> VolumeId:
         """Copy a disk image to a new volume of a guest, with at most ``rate_bytes_s`` (0: no limit).
 
-        Raises ``NotADiskImage`` before anything is written. Leaves nothing after an error or a cancellation.
+        If the source is not an importable image, raises ``NotADiskImage`` before anything is written. After
+        an error or a cancellation, no new volume remains.
         """

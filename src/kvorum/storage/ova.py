@@ -60,7 +60,7 @@ def parts(path: Path) -> dict[str, Part]:
 
 
 def part(path: Path, name: str) -> Part:
-    """Returns one file in an OVA. Raises ``NotAnAppliance`` with the existing names if it is missing."""
+    """Returns the file ``name`` in an OVA. If it is missing, raises ``NotAnAppliance`` listing the files."""
     found = parts(path)
     name = spelled(name, found)
     if name not in found:
@@ -69,9 +69,9 @@ def part(path: Path, name: str) -> Part:
 
 
 def read(path: Path) -> Appliance:
-    """Returns the machine in an OVA or OVF, after checking that its disks exist.
+    """Returns the virtual machine that an OVA or OVF file describes.
 
-    Raises ``NotAnAppliance``.
+    Raises ``NotAnAppliance`` if the file is invalid, or if an OVA lacks a disk that its descriptor lists.
     """
     if path.suffix.lower() == ".ovf":
         try:
@@ -96,7 +96,7 @@ def read(path: Path) -> Appliance:
 
 
 def _with_files(machine: Appliance, there: Collection[str]) -> Appliance:
-    """Returns the machine with the actual names of its files."""
+    """Returns the machine with each disk's file name replaced by the matching name in ``there``."""
     disks = tuple(replace(disk, file=disk.file and spelled(disk.file, there)) for disk in machine.disks)
     return replace(machine, disks=disks)
 

@@ -32,10 +32,10 @@ _SCSI_PER_CONTROLLER = 15
 
 @dataclass(frozen=True, slots=True)
 class ApplianceDisk:
-    """One disk."""
+    """One disk of an appliance."""
 
     key: str
-    """The drive for the disk, such as ``scsi0``."""
+    """The key of the disk in the guest's configuration, such as ``scsi0``."""
     file: str
     """The name of the disk's image file, which is beside the descriptor; "" for an empty disk."""
     capacity: int = 0
@@ -44,26 +44,26 @@ class ApplianceDisk:
 
 @dataclass(frozen=True, slots=True)
 class Appliance:
-    """The machine in a descriptor."""
+    """The virtual machine that an OVF descriptor describes."""
 
     name: str = ""
     cores: int = 1
-    """The cores of each socket."""
+    """The number of cores per socket."""
     sockets: int = 1
     memory_mib: int = 512
     disks: tuple[ApplianceDisk, ...] = ()
     nics: tuple[str, ...] = ()
     """The model of each network card."""
     macs: Mapping[int, str] = field(default_factory=dict)
-    """The MAC addresses that the descriptor names, by the number of the card."""
+    """Maps the index of a network card to its MAC address, if the descriptor gives one."""
     scsihw: str = ""
     uefi: bool = False
     ostype: str = ""
     description: str = ""
     cdroms: int = 0
-    """The number of CD drives, which are left out."""
+    """The number of CD drives in the descriptor. They are not imported."""
     notes: tuple[str, ...] = ()
-    """Notes for the user about the parts of the descriptor that were chosen or left out."""
+    """Messages for the user, such as which of the descriptor's configurations was chosen."""
 
 
 def parse(data: bytes) -> Appliance:
@@ -130,7 +130,10 @@ def _machine(root: Element, system: Element) -> Appliance:
 
 
 def _items(root: Element, system: Element, notes: list[str]) -> list[Element]:
-    """Returns the hardware of the default configuration, or else of the first one (DSP0243, 9.8 and 8.3)."""
+    """Returns the hardware items of the descriptor's default configuration (DSP0243, 9.8 and 8.3).
+
+    If no configuration is marked as the default, the first one is used.
+    """
     offered = [each for each in root.all() if each.name == "Configuration"]
     defaults = [each for each in offered if each.attributes.get("default", "").strip() in ("true", "1")]
     chosen = next((each.attributes.get("id", "") for each in (*defaults, *offered)), "")
@@ -175,7 +178,7 @@ def _by_address(
 
 
 def _numbered(found: list[tuple[str, str, int]]) -> tuple[ApplianceDisk, ...]:
-    """Returns each disk with the next number on its bus. Disks that don't fit there become SCSI disks."""
+    """Gives each disk the next free key on its bus, such as ``sata1``. If the bus is full, uses SCSI."""
     bus_size = {"ide": 4, "sata": 6, "scsi": 31}
     used = dict.fromkeys(bus_size, 0)
     disks = []
@@ -190,7 +193,7 @@ def _numbered(found: list[tuple[str, str, int]]) -> tuple[ApplianceDisk, ...]:
 
 @dataclass(frozen=True, slots=True)
 class _Sources:
-    """The sources of the disks' data: the elements File and Disk by id, and the values of properties."""
+    """Lookup tables for a descriptor: its File and Disk elements by id, and its property values by key."""
 
     files: dict[str, Element]
     disks: dict[str, Element]
@@ -292,7 +295,7 @@ def _bounded(item: Element, name: str, what: str, least: int, most: int) -> int:
 
 
 def _host_name(text: str) -> str:
-    """Returns a valid name for a guest (letters, digits and ``-``), or "" if nothing remains."""
+    """Converts a text to a valid guest name (letters, digits and ``-``). The result may be empty."""
     return re.sub(r"[^A-Za-z0-9]+", "-", text).strip("-")[:63].strip("-")
 
 

@@ -1,7 +1,7 @@
 """Converts the names of operating systems in OVF descriptors to the guest's ``ostype``. Pure.
 
-VMware writes identifiers such as ``windows2019srv_64Guest``, VirtualBox such as ``Debian_64``. Both write a
-description, too.
+VMware writes identifiers such as ``windows2019srv_64Guest``, and VirtualBox writes ones such as
+``Debian_64``. Both also write a description of the system.
 """
 
 from __future__ import annotations

@@ -76,7 +76,7 @@ def read_xml(data: bytes) -> Element:
 
 
 def _undeclared_encoding(data: bytes) -> str | None:
-    """Returns Windows-1252 for a text that has no declared encoding and is not valid UTF-8 or UTF-16."""
+    """Returns ``windows-1252`` if the data declares no encoding and is not UTF-8 or UTF-16, else ``None``."""
     if b"encoding=" in data[:200] or data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         return None
     try:

@@ -1,4 +1,7 @@
-"""The secrets of storages: files in priv/storage with the line ``password=…``, never in storage.cfg."""
+"""Reads and writes the passwords of storages.
+
+Each password is in a file in priv/storage, as the line ``password=…``. Passwords are never in storage.cfg.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,8 @@ SECRETS = tuple(_FILES)
 def password_of(store: Store, storage: str, setting: str = "password") -> str:
     """Returns a secret of a storage, or "" if it is not set.
 
-    An older file priv/NAME.cred may have a line ``username=…``, too. A file may also have only the password.
+    The older location priv/NAME.cred is read too; that file may also contain a line ``username=…``. If a file
+    has no line ``password=…``, its first line is the password.
     """
     for path in _paths(storage, setting):
         if (file := store.read(path)) is not None:

@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Answer(Generic[T]):
-    """The last known value, its age in seconds, and the reason why there is no newer one."""
+    """The result of a probe: the last known value, its age in seconds, and the error if this probe failed."""
 
     value: T | None
     age_s: float
@@ -26,10 +26,13 @@ class Answer(Generic[T]):
 
 
 class Probe(Generic[T]):
-    """One call that may hang."""
+    """Runs a function that may hang in a thread, and remembers its last result."""
 
     def __init__(self, name: str, question: Callable[[], T], silence: str = "") -> None:
-        """``silence`` is the error message for a hung call. The default names ``name`` and the deadline."""
+        """``question`` is the function to run, and ``silence`` the error message for when it hangs.
+
+        The default message says that ``name`` did not answer within the deadline.
+        """
         self._name = name
         self._silence = silence
         self._question = question
@@ -38,7 +41,10 @@ class Probe(Generic[T]):
         self._running: asyncio.Future[T] | None = None
 
     async def ask(self, deadline_s: float) -> Answer[T]:
-        """Returns a new result if it arrives before the deadline, else the last one with the reason."""
+        """Runs the function, or joins a run in progress, and returns the result.
+
+        After a failure or at the deadline, returns the last known value together with the error.
+        """
         if self._running is None:
             self._running = self._begin()
         running = self._running

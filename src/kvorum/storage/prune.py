@@ -24,7 +24,7 @@ _PERIODS: Mapping[str, Callable[[datetime.datetime], tuple[int, ...]]] = {
 }
 RULES = ("keep-all", "keep-last", *_PERIODS)
 FORM = rf"keep-all=[01]|(?:{'|'.join(RULES[1:])})=[0-9]{{1,4}}(?:,(?:{'|'.join(RULES[1:])})=[0-9]{{1,4}})*"
-"""A regular expression for rules."""
+"""A regular expression that matches a valid ``prune-backups`` setting."""
 _NAME = re.compile(
     r"backup/vzdump-(?P<type>qemu|lxc)-(?P<vmid>\d+)-(?P<at>\d{4}_\d\d_\d\d-\d\d_\d\d_\d\d)\."
     r"(?:(?:vma|tar|tgz)(?:\.(?:gz|lzo|zst|bz2))?|restic)"
@@ -34,7 +34,7 @@ _MOST = 10_000
 
 @dataclass(frozen=True, slots=True)
 class Backup:
-    """One backup with its result: ``keep``, ``remove``, ``protected``, or ``renamed`` (also kept)."""
+    """One backup. ``mark`` is ``keep``, ``remove``, ``protected``, or ``renamed`` (which is kept too)."""
 
     volid: str
     type: str
@@ -44,9 +44,10 @@ class Backup:
 
 
 def parse(text: str) -> dict[str, int]:
-    """Parse the rules in a property string. Raises ``ValueError`` with the invalid part.
+    """Parse a text such as ``keep-last=3,keep-daily=7`` into a mapping from rule to count.
 
-    ``keep-all`` can't be combined with others. Without rules, everything is kept.
+    ``keep-all=1`` can't be combined with other rules. Without rules, all backups are kept. Raises a
+    ``ValueError`` that names the invalid part.
     """
     rules: dict[str, int] = {}
     for name, value in property_string.parse(text).items() if text else ():
@@ -64,7 +65,7 @@ def parse(text: str) -> dict[str, int]:
 
 
 def judge(volumes: Iterable[Volume], rules: Mapping[str, int]) -> list[Backup]:
-    """Returns every backup with its result, grouped by guest and newest first."""
+    """Applies the rules, and returns every backup with its ``mark``, grouped by guest and newest first."""
     groups: dict[tuple[str, int], list[tuple[datetime.datetime, Volume]]] = {}
     result: list[Backup] = []
     for volume in volumes:

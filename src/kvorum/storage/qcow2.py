@@ -12,7 +12,7 @@ _MAX_NAME_BYTES = 1023
 
 
 def virtual_size(path: Path) -> int | None:
-    """Returns the size for the guest in bytes, or ``None`` for another format. Blocks. Raises ``OSError``."""
+    """Returns an image's virtual size in bytes; ``None`` if it is not qcow2. Blocks. Raises ``OSError``."""
     with path.open("rb") as file:
         header = file.read(32)
     return int.from_bytes(header[24:32], "big") if header[:4] == _MAGIC and len(header) == 32 else None

@@ -1,4 +1,4 @@
-"""Runs qemu-img: with a list of arguments, never a shell, and always with a deadline or a cancellation."""
+"""Runs qemu-img without a shell. Every run has a deadline or can be cancelled."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _MAX_ERROR_BYTES = 4000
 
 
 class Failed(Exception):
-    """qemu-img failed. The text is the last line of its output."""
+    """qemu-img failed. The message is the last line of its error output."""
 
 
 async def run(arguments: Sequence[str], timeout: float) -> bytes:
@@ -40,7 +40,10 @@ def check(status: int, errors: bytes) -> None:
 
 
 async def read_errors(stream: asyncio.StreamReader) -> bytes:
-    """Returns the end of a process's error output. One line may arrive in several parts."""
+    """Reads a process's error output until EOF, and returns its last ``_MAX_ERROR_BYTES`` bytes.
+
+    The chunks are joined, because one line may arrive in several of them.
+    """
     errors = b""
     while chunk := await stream.read(_MAX_ERROR_BYTES):
         errors = (errors + chunk)[-_MAX_ERROR_BYTES:]
@@ -74,7 +77,7 @@ async def running(arguments: Sequence[str]) -> AsyncIterator[asyncio.subprocess.
 
 
 def part_options(part: Part, prefix: str = "file.") -> Iterator[str]:
-    """Returns QEMU's options for a part of a file. Commas in the path are doubled."""
+    """Yields the QEMU options that open a file inside an OVA. Commas in the path are escaped by doubling."""
     yield f"{prefix}driver=raw"
     yield f"{prefix}offset={part.offset}"
     yield f"{prefix}size={sectors(part)}"
@@ -83,5 +86,8 @@ def part_options(part: Part, prefix: str = "file.") -> Iterator[str]:
 
 
 def sectors(part: Part) -> int:
-    """Returns a part's size in bytes, rounded up to whole sectors for QEMU. A tar pads the last sector."""
+    """Returns a part's size in bytes, rounded up to whole sectors as QEMU requires.
+
+    The extra bytes exist, because tar pads each file to a multiple of 512 bytes.
+    """
     return -(-part.size // 512) * 512

@@ -27,7 +27,7 @@ _FIRST_BLOCK_BYTES = 4096
 
 
 def share(source: Path, target: Path) -> bool:
-    """Copy the content to an empty or missing file by sharing blocks; returns whether that was possible.
+    """Reflink ``source`` to ``target``, which must be empty or missing. Returns whether that was possible.
 
     A target that is larger keeps its size. A preallocated target is left unchanged, and the result is
     ``False``. Blocks. Raises ``OSError``.

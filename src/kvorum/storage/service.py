@@ -1,4 +1,4 @@
-"""The services of this package: ``Storages``, and the published records of this node's storages."""
+"""Starts the storage services of a node, and publishes the state of the node's storages to the cluster."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
 
 
 async def _publish(storages: Storages, store: Store) -> None:
-    """Publish at each interval, and after each change of storage.cfg."""
+    """Publish the state of the storages periodically, and after each change of storage.cfg."""
     changed = asyncio.Event()
     async with asyncio.TaskGroup() as group:
         group.create_task(_watch(store, changed))
@@ -60,7 +60,7 @@ async def _watch(store: Store, changed: asyncio.Event) -> None:
 
 
 async def _publish_once(storages: Storages, store: Store) -> None:
-    """Publish once. If storage.cfg is invalid or the store is not available, skip this round."""
+    """Publish the state of the storages once. Skips this if storage.cfg is invalid or the store is down."""
     try:
         records = await statistics.collect(storages, store.node)
         await store.publish(statistics.KEY, statistics.encode(records), statistics.TTL_S)

@@ -40,7 +40,7 @@ async def unless(silent: Coroutine[Any, Any, str], work: Coroutine[Any, Any, T])
 
 
 async def silent(paths: Sequence[Path]) -> str:
-    """Waits until one of the paths' file systems has not answered for too long; returns an error message."""
+    """Waits until the file system of any path has not answered for ``PATIENCE_S``. Returns an error text."""
     answered = dict.fromkeys(paths, time.monotonic())
     while True:
         await asyncio.sleep(CHECK_EVERY_S)

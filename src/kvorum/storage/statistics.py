@@ -1,4 +1,4 @@
-"""The records about storages that each node publishes every few seconds, with the key ``storages``.
+"""The state of its storages that each node publishes every few seconds, under the key ``storages``.
 
 The value is a list of ``StorageRecord`` in MessagePack. ``read_records`` decodes those of all nodes. Each
 storage has its own deadline, so a dead one is reported as such and does not delay the others.
@@ -44,7 +44,10 @@ def encode(records: list[StorageRecord]) -> bytes:
 
 
 def read_records(store: Store, only: str = "") -> Mapping[str, list[StorageRecord]]:
-    """Returns the last records of each node, or only of ``only``. Nodes with invalid data are left out."""
+    """Returns a mapping from node name to the storage records that the node last published.
+
+    If ``only`` names a node, the other nodes are left out. So are nodes whose data is invalid.
+    """
     result: dict[str, list[StorageRecord]] = {}
     for node, value in store.published(KEY).items():
         if only not in ("", node):

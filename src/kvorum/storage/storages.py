@@ -42,7 +42,7 @@ class StorageState:
 
 
 class Storages:
-    """Gives methods and guests access to storages. It reads storage.cfg from the store in every call."""
+    """The service that gives access to this node's storages. Each call uses the current storage.cfg."""
 
     def __init__(self, store: Store, paths: Paths, mounts: Mounts | None = None) -> None:
         self._store = store
@@ -72,12 +72,12 @@ class Storages:
     def get(self, storage: str) -> StorageKind:
         """Returns a storage of this node.
 
-        Raises ``StorageError`` if it is unknown, disabled or on other nodes.
+        Raises ``StorageError`` if the storage is unknown, disabled, or restricted to other nodes.
         """
         return self.open(self.config().get(storage))
 
     def open(self, entry: StorageEntry) -> StorageKind:
-        """Returns the object for one entry. Raises ``StorageError`` if this node can't use the storage."""
+        """Returns the ``StorageKind`` for an entry. Raises ``StorageError`` if this node can't use it."""
         node = self._store.node
         if entry.wrong:
             raise StorageConfigError(entry.wrong)
@@ -103,9 +103,10 @@ class Storages:
         return kind(entry, self._mounts) if issubclass(kind, NetworkStorage) else kind(entry)
 
     async def try_secrets(self, entry: StorageEntry, secrets: Mapping[str, str], *, is_new: bool) -> None:
-        """Check that new secrets open a repository before they replace the stored ones.
+        """Check that new passwords open a restic repository, before they replace the stored ones.
 
-        Creates the repository of a new storage. Raises ``StorageError``.
+        With ``is_new``, creates the repository if it is missing. Does nothing for other kinds of storage.
+        Raises ``StorageError``.
         """
         if entry.type == ResticStorage.type and secrets and entry.available_on(self._store.node):
             await ResticStorage(entry, CatalogReader(self._repository(entry, secrets))).connect(create=is_new)
@@ -132,7 +133,7 @@ class Storages:
         return self.get(volume.storage)
 
     def holding(self, path: Path) -> StorageKind | None:
-        """Returns the storage whose directory contains a path, or ``None``. Does not access it."""
+        """Returns the storage whose directory contains a path, or ``None``. Does not access any storage."""
         for entry in self.config().entries:
             if entry.path and path.is_relative_to(entry.path):
                 with contextlib.suppress(StorageError):
@@ -142,7 +143,7 @@ class Storages:
     def importable(self, volume: VolumeId) -> Path | Part:
         """Returns the source of an import: a volume, or a file in an OVA (``STORAGE:import/x.ova/NAME``).
 
-        Blocks. Raises ``StorageError`` if it does not exist.
+        Blocks. Raises ``StorageError`` if the storage, the OVA or the file in the OVA does not exist.
         """
         kind = self.of(volume)
         folder, _, rest = volume.name.partition("/")
@@ -199,7 +200,7 @@ class Storages:
         digest: str = "",
         also: Sequence[Operation] = (),
     ) -> None:
-        """Write storage.cfg, and ``also`` in the same transaction.
+        """Write ``config`` to storage.cfg, and apply the store operations ``also`` in the same transaction.
 
         Raises ``Conflict`` if storage.cfg has changed since ``old`` was read.
         """

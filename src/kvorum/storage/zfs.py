@@ -48,9 +48,9 @@ def run(*arguments: str, patient: bool = False) -> str:
 
 
 def properties(names: Sequence[str], dataset: str, *, below: bool = False) -> dict[str, dict[str, str]]:
-    """Returns the properties of a dataset, and with ``below`` also of its children.
+    """Returns ZFS properties as ``{dataset: {property: value}}``. ``below`` adds the dataset's children.
 
-    Sizes and times are numbers.
+    Sizes and times are strings of digits: bytes and Unix seconds.
     """
     depth = ("-r", "-d", "1") if below else ()
     answer = run("get", *depth, "-Hp", "-o", "name,property,value", ",".join(names), dataset)
@@ -73,7 +73,10 @@ def snapshots(dataset: str) -> list[str]:
 
 
 def pools() -> list[dict[str, object]]:
-    """Returns the pools of this host, or nothing if ZFS is missing or hangs. May take ``POOLS_S`` seconds."""
+    """Returns the name, space and health of each ZFS pool of this host. May take ``POOLS_S`` seconds.
+
+    The list is empty if ZFS is not installed or hangs.
+    """
     columns = ("name", "size", "alloc", "free", "frag", "dedup", "health")
     argv = ["zpool", "list", "-Hp", "-o", ",".join(columns)]
     try:

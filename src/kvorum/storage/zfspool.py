@@ -33,7 +33,7 @@ from kvorum.storage.kind import (
 )
 
 KERNEL = Path("/dev/zfs")
-"""The device of ZFS in the kernel."""
+"""The control device of the ZFS kernel module. It does not exist with zfs-fuse."""
 
 _FILE = "disk.raw"
 _POOL = re.compile(r"[A-Za-z][A-Za-z0-9_.:-]*(/[A-Za-z0-9_.:-]+)*")
@@ -82,7 +82,7 @@ class ZfsPoolStorage(DiskStorage):
 
     @property
     def zvols(self) -> bool:
-        """Whether ZFS supports volumes here."""
+        """Whether this node's ZFS supports zvols. The kernel module does, and zfs-fuse does not."""
         return KERNEL.exists()
 
     @property
@@ -362,7 +362,7 @@ class ZfsPoolStorage(DiskStorage):
         return f"{self.pool}/{self._checked(volume)['base']}"
 
     def _place(self, name: str) -> Path:
-        """Returns the path of a dataset's disk."""
+        """Returns the path at which a disk is opened: the zvol's device, or ``disk.raw`` in the dataset."""
         return zvols.DEVICES / self.pool / name if self.zvols else self._mountpoint / name / _FILE
 
     def _snapshots(self, volume: VolumeId) -> list[str]:
@@ -395,7 +395,7 @@ class ZfsPoolStorage(DiskStorage):
         return f"{base}/{name}" if at and snapshot == BASE else name
 
     def _size_of(self, name: str, told: dict[str, str]) -> int | None:
-        """Returns the size of a disk for the guest, or ``None`` if it is not a disk or was just removed."""
+        """Returns a disk's size in bytes, or ``None`` if the dataset is not a disk or was just removed."""
         if told["type"] == "volume":
             return int(told["volsize"])
         try:

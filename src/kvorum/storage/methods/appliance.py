@@ -23,7 +23,7 @@ class MetadataParameters(Parameters):
 
 
 class Warned(TypedDict):
-    """A part of an appliance that is ignored."""
+    """A warning about a part of the appliance that can't be imported."""
 
     type: str
     key: NotRequired[str]

@@ -48,7 +48,10 @@ def is_visible(ctx: Context, storage: str) -> bool:
 
 
 def may(ctx: Context, storage: str, vmid: int | None, privilege: str) -> bool:
-    """Returns whether the caller has a privilege on the VM of a volume, or manages the whole storage."""
+    """Returns whether the caller has ``privilege`` on a volume's VM, or Datastore.Allocate on the storage.
+
+    The result is always true for a volume that belongs to no VM.
+    """
     return (
         vmid is None
         or ctx.allowed(f"/storage/{storage}", "Datastore.Allocate")

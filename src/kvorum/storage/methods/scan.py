@@ -1,4 +1,4 @@
-"""The API methods that list what file servers offer, for adding a storage."""
+"""The API methods that list NFS exports, SMB shares and ZFS pools, to choose from when adding a storage."""
 
 from __future__ import annotations
 

@@ -83,12 +83,15 @@ class StorageSettings(Parameters):
     )
 
     def secrets(self) -> dict[str, str]:
-        """Returns the given secrets by their names."""
+        """Returns the passwords in the request, keyed by setting name (``password``, ``server-password``)."""
         given = self.model_dump(exclude_none=True, by_alias=True)
         return {name: given[name] for name in SECRETS if name in given}
 
     def options(self, leave: frozenset[str]) -> dict[str, str]:
-        """Returns the settings in the format of storage.cfg. Those that are to be removed are empty."""
+        """Returns the request's settings as strings for storage.cfg, without the secrets and ``leave``.
+
+        An empty value means that the setting is to be removed.
+        """
         values = {**self.model_dump(exclude_none=True, by_alias=True), **(self.model_extra or {})}
         return {
             key: _text(value) for key, value in values.items() if key not in leave | {"storage", *SECRETS}
@@ -262,7 +265,7 @@ def _storing(entry: StorageEntry, secrets: Mapping[str, str]) -> list[Operation]
 
 
 def _formats(storages: Storages, entry: StorageEntry) -> Row:
-    """Returns the image formats of a storage, or nothing if this node can't keep disks there."""
+    """Returns the response fields that list a storage's image formats; empty if it can't hold disks here."""
     try:
         formats = storages.open(entry).capabilities.formats
     except StorageError:

@@ -35,7 +35,7 @@ from kvorum.store.options import cluster_option
 
 _TEMPLATES = Privilege("/storage/{storage}", "Datastore.AllocateTemplate")
 _NETWORK = AnyOf((Privilege("/", "Sys.Audit", "Sys.Modify"), Privilege("/nodes/{node}", "Sys.AccessNetwork")))
-"""These privileges are needed because a download can reveal something about the node's network."""
+"""The permission to make the node fetch a URL. It is restricted because requests can probe the network."""
 
 
 class _NewFile(Parameters):
@@ -167,7 +167,10 @@ async def metadata(ctx: Context, p: UrlQuestion) -> UrlMetadata:
 
 
 def _may(ctx: Context) -> May:
-    """Returns the check of which addresses the caller may download from. Internal ones are for root only."""
+    """Returns a function that says whether the caller may download from an IP address.
+
+    Only root may use the addresses of this node and the cluster, and link-local ones.
+    """
     if ctx.identity.user == ROOT:
         return anywhere
     inner = {member.address for member in ctx.store.membership.members}
@@ -176,7 +179,7 @@ def _may(ctx: Context) -> May:
 
 
 def is_outside(address: str, inner: Collection[str]) -> bool:
-    """Returns whether an address is outside the cluster, and neither local nor link-local."""
+    """Returns whether an address is not in ``inner``, nor loopback, link-local, multicast or unspecified."""
     found = ipaddress.ip_address(address.partition("%")[0])
     if isinstance(found, ipaddress.IPv6Address) and found.ipv4_mapped is not None:
         found = found.ipv4_mapped

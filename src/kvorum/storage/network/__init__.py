@@ -1,5 +1,6 @@
 """Storages on file servers: NFS exports and SMB shares, which this node mounts.
 
-Access to a mount hangs while its server does not answer. So the daemon never touches one itself. ``programs``
-and ``worker`` do it in processes that can be killed, and ``mounts`` remembers whether the server answers.
+Any access to a mount hangs while the server does not answer, so the daemon never accesses a mount itself. The
+modules ``programs`` and ``worker`` access mounts from processes that can be killed. The module ``mounts``
+remembers whether each server answers.
 """

@@ -25,9 +25,10 @@ async def call(
     progress: Progress = lambda fraction: None,
     reserving: Reserving = reserve_silently,
 ) -> Any:
-    """Returns the result of a call, or raises its exception. A cancelled call removes what it has created.
+    """Runs a call in a new worker process, and returns its result or raises its exception.
 
-    There is no deadline. Callers cancel the call when the storage stops answering.
+    There is no deadline: callers cancel the call when the storage stops answering. The worker then removes
+    what it has created.
     """
     try:
         source, target = await asyncio.open_connection(sock=LAUNCHER.connect())
@@ -67,7 +68,10 @@ async def _receive(stream: asyncio.StreamReader) -> Any:
 
 
 async def _reserve(reserving: Reserving, volume: VolumeId | None) -> Reserved:
-    """Record a volume. Finishes even if cancelled, so that no record appears after the clean-up."""
+    """Run the ``reserving`` callback in a thread, and return the answer for the worker.
+
+    If cancelled, this still waits for the callback, so that no record is written after the caller's clean-up.
+    """
     recording = asyncio.ensure_future(asyncio.to_thread(_answer, reserving, volume))
     try:
         return await asyncio.shield(recording)

@@ -30,7 +30,10 @@ from kvorum.storage.ova import Part
 from kvorum.storage.probe import Probe
 
 CHECK_DEADLINE_S = 12.0
-"""How long a method waits for the first mount. It fails at once if the server recently did not answer."""
+"""How long a method waits until the storage is mounted and answers.
+
+If the server recently failed to answer, the method fails at once instead.
+"""
 CHECK_EVERY_S = 5.0
 PATIENCE_S = 30.0
 """How long a server may be unresponsive before operations on it are cancelled."""
@@ -167,7 +170,7 @@ class NetworkStorage(DirectoryStorage):
         return await self.while_it_answers(client.call(request, **callbacks))
 
     async def _check(self) -> int:
-        """Returns the device number of the mount. Raises ``StorageError`` if it does not answer."""
+        """Returns the device number of the mount. Raises ``StorageError`` if the server does not answer."""
         answer = await Probe(f"storage '{self.id}'", self._ready, self.silence).ask(CHECK_DEADLINE_S)
         if answer.value is None:
             raise StorageError(answer.error)

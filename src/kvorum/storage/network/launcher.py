@@ -1,4 +1,4 @@
-"""Starts processes that access file servers, and connects to them."""
+"""Starts the worker processes that access file servers, and gives the daemon a socket to each worker."""
 
 from __future__ import annotations
 

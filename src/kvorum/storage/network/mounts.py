@@ -1,8 +1,8 @@
 """Mounts file servers' directories on this node, and unmounts those that no storage needs any more.
 
 All methods block: call them in a thread that may hang, such as that of a ``Probe``. Mounts are looked up in
-the kernel's mount table, which can be read even while a server does not answer. ``Mounts`` notes what it has
-mounted, so that it never unmounts what an administrator has mounted.
+the kernel's mount table, which can be read even while a server does not answer. ``Mounts`` records each mount
+that it makes, and never unmounts one that an administrator has made.
 """
 
 from __future__ import annotations
@@ -28,7 +28,10 @@ from kvorum.storage.network.programs import ProgramFailed, ProgramSilent
 MOUNT_DEADLINE_S = 20.0
 ANSWER_DEADLINE_S = 5.0
 TROUBLE_LASTS_S = 15.0
-"""How long calls fail at once after a storage did not answer. The daemon probes it more often than this."""
+"""For this long after a storage failed to answer, ``Mounts.check`` raises without trying again.
+
+The daemon's periodic probe runs more often than this.
+"""
 _OCTAL = re.compile(r"\\([0-7]{3})")
 
 
@@ -46,7 +49,7 @@ class Run(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Mount:
-    """The mount that a storage needs."""
+    """The parameters for mounting one storage."""
 
     storage: str
     server: str
@@ -54,10 +57,10 @@ class Mount:
     """The remote directory as mount(8) expects it, such as ``server:/export``."""
     path: Path
     types: tuple[str, ...]
-    """The file system types that the kernel's table may show. The first is the type for mount(8)."""
+    """The types that the kernel's mount table may show for this mount, such as ``nfs`` and ``nfs4``."""
     options: str = ""
     program: str = ""
-    """The program that mount(8) runs for this file system."""
+    """The mount helper to run, such as ``mount.nfs``."""
     has_password: bool = field(default=False, compare=False)
 
     @property
@@ -71,7 +74,7 @@ class Mount:
 
 @dataclass(frozen=True, slots=True)
 class Mounted:
-    """One line of the kernel's table."""
+    """One entry of the kernel's mount table."""
 
     path: str
     type: str
@@ -79,14 +82,14 @@ class Mounted:
 
 
 class Answer(NamedTuple):
-    """The state of a mount."""
+    """The result of probing a mount: its free and used space, and its device number."""
 
     space: StorageStatus
     device: int
 
 
 class Note(msgspec.Struct, frozen=True, kw_only=True):
-    """The record of a mount that this node has made. A reboot removes it with the mount."""
+    """The record of a mount that this node has made. Like the mount, the record does not survive a reboot."""
 
     path: str
     source: str
@@ -119,7 +122,7 @@ class Mounts:
         """The mounts whose content folders were already created, with device number and content types."""
 
     def ask(self, mount: Mount) -> Answer:
-        """Returns the state of a mounted directory, after mounting it if necessary.
+        """Returns the space and the device number of a storage's mount. Mounts it first if necessary.
 
         Raises ``StorageError`` if the server does not answer.
         """
@@ -144,9 +147,9 @@ class Mounts:
         return self.ask(mount)
 
     def release(self, needed: Collection[tuple[str, str]]) -> None:
-        """Unmount what this node has mounted and no storage needs any more, unless a program uses it.
+        """Unmount each mount that this node has made and no storage needs any more, unless it is busy.
 
-        ``needed`` has the name and the path of each storage.
+        ``needed`` contains a pair (storage id, mount path) for each storage that stays mounted.
         """
         for file in self._notes.glob("*.json"):
             storage, note = file.stem, _read(file)
@@ -182,7 +185,7 @@ class Mounts:
         return Answer(space, found.device)
 
     def _prepare(self, mount: Mount) -> None:
-        """Mount the directory, unless it is mounted with the current settings."""
+        """Mount the directory if it is not mounted, and remount it if its settings have changed."""
         found, note = self._find(mount.path), _read(self._note_of(mount))
         if found is not None and found.type not in mount.types:
             raise StorageError(
@@ -214,7 +217,7 @@ class Mounts:
 
     def _unmount(self, path: Path, *options: str) -> None:
         if self._find(path) is not None:
-            # Without these options, umount would ask the server first.
+            # Without these options, umount would first contact the server, which may hang.
             quiet = ("--no-canonicalize", "--internal-only")
             self._run(("umount", *quiet, *options, "--", str(path)), ANSWER_DEADLINE_S)
 

@@ -1,4 +1,4 @@
-"""Lists what a file server offers. All functions block, and raise ``StorageError``."""
+"""Lists the NFS exports or SMB shares of a file server. All functions block, and raise ``StorageError``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Checks the settings that storages on file servers share."""
+"""Checks the settings that NFS and SMB storages have in common."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _SERVER = re.compile(r"[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?|\[?[0-9A-Fa-f:]*
 
 
 def wrong_server(entry: StorageEntry) -> Wrong | None:
-    """Returns an error in the address of the server, or ``None``."""
+    """Checks the setting ``server``. Returns the error, or ``None`` if it is valid."""
     server = entry.options.get("server", "")
     if _SERVER.fullmatch(server):
         return None
@@ -20,9 +20,9 @@ def wrong_server(entry: StorageEntry) -> Wrong | None:
 
 
 def wrong_options(entry: StorageEntry, own: Collection[str]) -> Wrong | None:
-    """Returns an error in the mount options, or ``None``.
+    """Checks the mount options in the setting ``options``. Returns the error, or ``None`` if they are valid.
 
-    ``own`` lists the options that are not allowed there, because separate settings provide them.
+    ``own`` lists the mount options that are refused because the storage has separate settings for them.
     """
     text = entry.options.get("options", "")
     allowed = "mount options, separated by commas and without spaces, such as vers=4.2,noatime"

@@ -1,9 +1,10 @@
 """Runs each storage call in a separate worker process, which exits when the caller disconnects.
 
-``launcher`` starts this module once. That process receives a socket for each call and forks a worker, so that
-the worker has nothing to import. The worker receives a ``Call``. It sends any number of ``Reserving`` and
-``Progress``, and then ``Done`` or ``Failed``. Messages are pickled objects, preceded by their length. Both
-ends are the same program, and nobody else has the sockets.
+``launcher`` starts one long-lived process that runs ``serve``. For each call, that process receives a socket
+and forks a worker, which therefore has nothing to import. The worker receives a ``Call``, sends any number of
+``Reserving`` and ``Progress`` messages, and ends with ``Done`` or ``Failed``. Each message is a pickled
+object, preceded by its length. Pickle is safe here, because both ends are Kvorum's own processes and no other
+process has the sockets.
 """
 
 from __future__ import annotations
@@ -47,12 +48,15 @@ class Call:
     method: str
     arguments: tuple[Any, ...]
     callbacks: frozenset[str] = frozenset()
-    """The method's callback parameters, which send a message to the daemon: ``progress``, ``reserving``."""
+    """The names of the callbacks to pass to the method: ``progress``, ``reserving`` or both.
+
+    Each callback sends a message to the daemon.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class Reserving:
-    """The name of a volume just before it is created. The worker waits for the answer."""
+    """Asks the daemon to record a volume that is about to be created. The worker waits for ``Reserved``."""
 
     volume: VolumeId | None
 
@@ -80,7 +84,7 @@ class Failed:
 
 @dataclass(frozen=True, slots=True)
 class Reserved:
-    """The answer to ``Reserving``."""
+    """The daemon's answer to ``Reserving``. ``error`` is empty if the volume was recorded."""
 
     error: str = ""
 
@@ -107,7 +111,7 @@ class MountedDirectory(DirectoryStorage):
         self._make_folders()
 
     def apply(self, function: Callable[..., Any], arguments: tuple[Any, ...]) -> Any:
-        """Returns the result of a function that accesses files of this storage."""
+        """Calls a function that accesses files of this storage, and returns its result."""
         return function(*arguments)
 
     def _activate(self) -> None:
@@ -126,7 +130,7 @@ class MountedDirectory(DirectoryStorage):
         return await self.import_disk(vmid, source, format, progress, reserving, rate_bytes_s)
 
     async def read_source(self, volume: VolumeId, snapshot: str | None) -> Source:
-        """Returns the source for a full copy, after checking that it refers to no other file."""
+        """Returns the ``Source`` that ``reading`` yields, because a context manager can't cross processes."""
         async with self.reading(volume, snapshot) as source:
             return source
 
@@ -152,7 +156,7 @@ class _Parent:
         self._answers: queue.Queue[Reserved] = queue.Queue()
 
     def receive(self) -> Any:
-        """Returns the next message, or ``None`` at the end."""
+        """Returns the daemon's next message, or ``None`` if the connection is closed."""
         head = self._source.read(LENGTH.size)
         return decode(self._source.read(LENGTH.unpack(head)[0])) if len(head) == LENGTH.size else None
 
@@ -184,7 +188,7 @@ class _Parent:
 
 
 async def carry_out(call: Call, **callbacks: Callable[[Any], None]) -> Any:
-    """Returns the result of a call, or raises its exception."""
+    """Runs a call in this process, after checking that the storage is still mounted. Returns the result."""
     storage = MountedDirectory(StorageEntry(call.type, call.storage, call.options), call.device)
     storage.check()
     chosen = {name: callbacks[name] for name in call.callbacks}

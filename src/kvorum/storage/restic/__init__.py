@@ -1,5 +1,5 @@
-"""Keeps backups in a repository of restic, which encrypts them and stores equal data only once.
+"""Keeps backups in a restic repository, which encrypts and deduplicates them.
 
-``storage`` is the kind of storage, ``catalog`` finds the backups among the snapshots, and ``repository`` runs
-the program. ``kvorum.backup.restic`` writes and reads the disks.
+The module ``storage`` implements the kind of storage, ``catalog`` finds the backups among restic's snapshots,
+and ``repository`` runs restic. ``kvorum.backup.restic`` writes and reads the disks.
 """

@@ -24,7 +24,7 @@ _ALLOWED = "/DIRECTORY, sftp:USER@HOST:/DIRECTORY, rest:https://HOST/NAME, s3:HO
 
 
 def wrong_address(address: str) -> Wrong | None:
-    """Returns the error in an address, or ``None``. The error never includes a password."""
+    """Checks a repository's address. Returns the error, which never includes a password, or ``None``."""
     if any(re.fullmatch(form, address) for form in _FORMS):
         return None
     if re.search(r"://.*@", address):

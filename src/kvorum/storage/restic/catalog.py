@@ -1,9 +1,9 @@
 """Finds the backups among the snapshots of a repository. Pure.
 
 A backup consists of one *data snapshot* and its *records*, which are tiny snapshots with the backup's
-metadata in a tag. The first record says that the backup is complete and was read back. Later ones change its
-notes, protect it, or remove it. Changes are stored this way because restic can add a snapshot while other
-nodes write their backups, but can change or forget one only under an exclusive lock.
+metadata in a tag. The first record says that the backup is complete and was read back. Later records change
+the backup's notes, protect it, or mark it as removed. Changes are stored this way because restic can add a
+snapshot while other nodes write their backups, but can change or forget one only under an exclusive lock.
 
 **The tags are a stored format.** Add fields, but never rename or remove one.
 """
@@ -68,14 +68,20 @@ class Backup:
 
 @dataclass(frozen=True, slots=True)
 class Catalog:
-    """The content of a repository. Snapshots of other programs are not in it."""
+    """The backups in a repository, and the snapshots to clean up. Other programs' snapshots are ignored."""
 
     backups: tuple[Backup, ...] = ()
     """The complete backups, oldest first."""
     garbage: tuple[str, ...] = ()
-    """The data snapshots of removed backups, and of interrupted ones whose guest has a newer backup."""
+    """The ids of the data snapshots that are no longer needed.
+
+    They belong to removed backups, or to interrupted backups of a guest that has a newer complete one.
+    """
     spent: tuple[str, ...] = ()
-    """The records of removed backups. Forget them after ``garbage``, or a backup could return."""
+    """The snapshot ids of the records of removed backups.
+
+    Run ``restic forget`` on them only after ``garbage``, or a removed backup could reappear.
+    """
 
     def named(self, name: str) -> Backup | None:
         """Returns the backup with this name."""
@@ -114,7 +120,7 @@ def catalog_of(snapshots: Sequence[Listed]) -> Catalog:
 
 
 def _records(snapshots: Iterable[Listed]) -> tuple[dict[str, list[tuple[str, Record]]], bool]:
-    """Returns the records with their snapshots' ids by key, and whether all records could be read."""
+    """Returns a mapping from backup key to (snapshot id, record) pairs, and whether all were readable."""
     found, all_read = defaultdict[str, list[tuple[str, Record]]](list), True
     for snapshot in snapshots:
         for tag in (tag for tag in snapshot.tags if tag.startswith(_RECORD)):
@@ -137,7 +143,7 @@ def _merged(key: str, records: Iterable[tuple[str, Record]]) -> Record:
 
 
 def _data(snapshot: Listed) -> tuple[str, str, int] | None:
-    """Returns the key, the name and the guest of a data snapshot."""
+    """Returns (backup key, backup name, guest id) for a data snapshot, or ``None`` for other snapshots."""
     key = next((tag.removeprefix(_DATA) for tag in snapshot.tags if tag.startswith(_DATA)), "")
     for tag in snapshot.tags if key else ():
         if (named := prune.named(f":{tag}")) is not None:

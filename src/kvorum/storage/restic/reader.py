@@ -44,7 +44,10 @@ class CatalogReader:
             return self._last()
 
     def check(self) -> None:
-        """Raise the last read's ``StorageError``, if any. If that read is old, refresh in the background."""
+        """Raise the ``StorageError`` of the last read of the catalog, if that read failed.
+
+        If the last read is old, this starts a new one in the background. If there was none, it waits for one.
+        """
         if self._result is None:
             self.read()
         interval_s = CHECK_EVERY_S if isinstance(self._result, Catalog) else RETRY_EVERY_S

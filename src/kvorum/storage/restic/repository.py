@@ -28,9 +28,9 @@ from kvorum.storage.network.programs import ProgramFailed, ProgramSilent
 
 DEADLINE_S = 120.0
 END_S = 10.0
-"""An interrupted restic gets this time to remove its lock."""
+"""How long an interrupted restic may take to remove its lock before it is killed."""
 LOCK_WAIT_S = 3600.0
-"""How long a backup waits for a locked repository. A dead node's lock expires sooner."""
+"""How long a backup waits for a locked repository. A lock left by a dead node expires within this time."""
 LOCK_RETRY_S = 10.0
 _LOCK_EXPIRES = datetime.timedelta(minutes=30)
 _MISSING = ("does not exist", "no such file or directory")
@@ -111,7 +111,10 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
             raise self.error(failure.errors) from None
 
     async def follow(self, *words: str, say: Callable[[str], None]) -> None:
-        """Run a long command, and pass on its lines. It can be cancelled. Raises ``ResticError``."""
+        """Run a long restic command, and pass each output line to ``say``. Raises ``ResticError``.
+
+        Cancelling the call stops restic.
+        """
         process = await asyncio.create_subprocess_exec(
             "restic", *words, env={**self.environment(), "RESTIC_PROGRESS_FPS": "0.1"},
             stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE,
@@ -139,7 +142,8 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
         """Remove the locks that killed programs have left. Blocks. Raises ``StorageError``.
 
         ``restic unlock`` tests whether the process of a lock exists by sending it SIGHUP. After a reboot,
-        that pid may belong to a guest's QEMU, which would end. So such a lock stays until it expires.
+        that pid may belong to a guest's QEMU, which the signal would terminate. So if the pid of an unexpired
+        lock belongs to another program, no lock is removed.
         """
         for name in self.run("list", "locks", "--no-lock").split():
             try:
@@ -183,7 +187,7 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Snapshot(msgspec.Struct, frozen=True, kw_only=True):
-    """The snapshot that has the data of a backup."""
+    """A reference to the restic snapshot that contains the data of a backup."""
 
     repository: Repository
     id: str

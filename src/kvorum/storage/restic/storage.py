@@ -44,7 +44,10 @@ MOST_NOTES_BYTES = 8 << 10
 CONNECT_DEADLINE_S = 20.0
 CHECK_EVERY_S = 60.0
 FAILED_CHECKS = 3
-"""How many checks in a row must fail to cancel the work. One may fail if a backup saturates the link."""
+"""The number of consecutive failed connection checks after which running work is cancelled.
+
+A single check may fail just because a backup saturates the link.
+"""
 
 
 class ResticStorage(StorageKind):
@@ -83,7 +86,10 @@ class ResticStorage(StorageKind):
         return Capabilities(shared=self.entry.shared, formats=())
 
     async def connect(self, *, create: bool) -> None:
-        """Check that the secrets open the repository, or ``create`` it. Raises ``StorageError``."""
+        """Check that the passwords open the repository. With ``create``, initialize it if it is missing.
+
+        Raises ``StorageError``.
+        """
         run = self.repository.run
         try:
             await asyncio.to_thread(run, "cat", "config", "--no-lock", deadline_s=CONNECT_DEADLINE_S)
@@ -98,8 +104,9 @@ class ResticStorage(StorageKind):
     async def catalog(self, *, create: bool = False) -> Catalog:
         """Returns the content of the repository. Raises ``StorageError``.
 
-        With ``create``, a server or an empty directory gets a new repository. A missing directory gets none,
-        because its disk is probably not mounted.
+        With ``create``, a missing repository is initialized if the address is a server or an empty directory.
+        It is not initialized if the directory itself is missing, because the disk is then probably not
+        mounted.
         """
         try:
             return await asyncio.to_thread(self._reader.read)
@@ -149,7 +156,7 @@ class ResticStorage(StorageKind):
     async def complete(self, volume: VolumeId, record: Record) -> None:
         """Mark a backup as complete after its data snapshot was read back. Raises ``StorageError``."""
         await self._add(record, LOCK_WAIT_S)
-        await self._backup(volume)  # check that it still exists: no lock was held since it was read
+        await self._backup(volume)  # no lock was held since the read-back, so the data may be gone
 
     async def annotate(self, volume: VolumeId, notes: str | None, protected: bool | None) -> None:
         if (size := len((notes or "").encode(errors="replace"))) > MOST_NOTES_BYTES:
@@ -250,7 +257,7 @@ class ResticStorage(StorageKind):
         return backup
 
     async def _add(self, record: Record, wait_s: float) -> None:
-        """Add a record. While the repository is pruned, wait at most ``wait_s``."""
+        """Add a record to the repository. If a prune has locked the repository, wait at most ``wait_s``."""
         words = ("backup", "--quiet", "--force", "--stdin", "--stdin-filename", "kvorum-record")
         deadline = time.monotonic() + wait_s
         while True:
