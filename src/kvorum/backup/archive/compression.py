@@ -43,7 +43,7 @@ class _Checked:
 
 @contextlib.contextmanager
 def unpacked(file: BufferedReader) -> Iterator[Stream]:
-    """Yield the decompressed content of a file from its present position. Uncompressed files work too.
+    """Yield a stream that decompresses a file from its current position. Uncompressed files work too.
 
     Reading raises ``BackupError`` or ``DamagedArchive``.
     """
@@ -66,7 +66,7 @@ def unpacked(file: BufferedReader) -> Iterator[Stream]:
 
 @contextlib.contextmanager
 def _lzop(file: BinaryIO) -> Iterator[Stream]:
-    """Decompress with lzop. Its exit status is checked at the end."""
+    """Yield a stream of the output of ``lzop -dc``. At the end of the stream, lzop's status is checked."""
     process = _start_lzop("-dc", subprocess.PIPE, subprocess.PIPE)
     assert process.stdin is not None and process.stdout is not None and process.stderr is not None
     packed, output, errors = process.stdin, process.stdout, process.stderr
@@ -106,8 +106,8 @@ class PartWriter(Protocol):
 def writer_of(compress: str, file: BinaryIO, threads: int = 1) -> Iterator[PartWriter]:
     """Yields a writer that compresses parts into a file. ``compress`` is ``zst``, ``gz``, ``lzo`` or empty.
 
-    All data is written when the context ends without an error. ``threads`` is the number of threads (only
-    zst).
+    All data is written when the context ends without an error. ``threads`` is the number of compression
+    threads, and applies only to ``zst``.
     """
     if compress == "zst":
         with ThreadPoolExecutor(threads, "zstd") as pool:

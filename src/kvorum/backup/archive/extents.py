@@ -46,9 +46,10 @@ class ExtentWriter:
         """The total size of the zero blocks, which are not stored."""
 
     def add(self, device: int, index: int, data: bytes | None) -> bytes | None:
-        """Add a cluster. The last one of a device may be short, and ``None`` means all zero.
+        """Add a cluster of a device. Returns the encoded extent if it is now full, else ``None``.
 
-        Returns an extent when it is full.
+        ``data`` is ``None`` for a cluster of zeros. The last cluster of a device may be shorter than the
+        others.
         """
         mask = 0
         if data is not None and data != _ZERO_CLUSTER[: len(data)]:
@@ -58,7 +59,7 @@ class ExtentWriter:
         return self.finish() if len(self._entries) == MOST_CLUSTERS else None
 
     def finish(self) -> bytes | None:
-        """Return the unfinished extent, or ``None`` if there is none."""
+        """Return the clusters collected since the last extent as a new extent, or ``None`` if none were."""
         if not self._entries:
             return None
         head = bytearray(HEAD_BYTES)
@@ -71,7 +72,7 @@ class ExtentWriter:
         return extent
 
     def _add_blocks(self, data: bytes) -> int:
-        """Add the blocks that are not zero, and return their mask. Pads a short last block with zeros."""
+        """Add a cluster's non-zero blocks, and return their bit mask. Pads a short last block with zeros."""
         if short := -len(data) % BLOCK_BYTES:
             data += bytes(short)
         mask = 0
@@ -90,7 +91,7 @@ class ExtentHead:
 
     blocks: int
     entries: Sequence[tuple[int, int, int]] = field(default_factory=tuple)
-    """The mask, device and index of each cluster."""
+    """One tuple per cluster: (bit mask of its non-zero blocks, device number, index on the device)."""
 
     @classmethod
     def parse(cls, head: bytes | memoryview, uuid: bytes) -> ExtentHead:
@@ -111,7 +112,7 @@ class ExtentHead:
         return cls(blocks, entries)
 
     def runs(self, data: memoryview) -> Iterator[Run]:
-        """Yield the extent's data in the longest possible pieces. Everything outside them is zero."""
+        """Yield the extent's non-zero blocks, with adjacent blocks merged into one ``Run``."""
         device, start, end, at = 0, 0, 0, 0
         for mask, number, index in self.entries:
             for first, after in _ones(mask):

@@ -35,18 +35,18 @@ class Device:
     """A disk in an archive."""
 
     number: int
-    """The device's number in extents, from 1."""
+    """The number by which extents refer to the device, starting at 1."""
     name: str
     size_bytes: int
 
 
 @dataclass(frozen=True, slots=True)
 class Header:
-    """The header's content."""
+    """The decoded header of a VMA archive."""
 
     uuid: bytes
     created: int
-    """Unix seconds."""
+    """The time at which the archive was created, in Unix seconds."""
     configs: Mapping[str, bytes]
     devices: tuple[Device, ...]
 
@@ -85,7 +85,7 @@ def render(header: Header) -> bytes:
 
 
 def whole_bytes(fixed: bytes) -> int:
-    """Return the whole header's size from its fixed part. Raises ``DamagedArchive`` if that is invalid."""
+    """Return the total size of a header, read from its fixed part. Raises ``DamagedArchive``."""
     if not fixed:
         raise DamagedArchive("is empty: it was not written or copied completely")
     if fixed[: len(MAGIC)] != MAGIC:

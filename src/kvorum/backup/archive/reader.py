@@ -16,7 +16,7 @@ class Stream(Protocol):
     """The source of an archive. ``read`` may return less than requested."""
 
     def read(self, size: int, /) -> bytes | memoryview:
-        """Return up to ``size`` bytes, and none at the end."""
+        """Return up to ``size`` bytes. An empty result means the end of the stream."""
 
 
 class Extent(NamedTuple):
@@ -28,7 +28,7 @@ class Extent(NamedTuple):
 
 
 class ArchiveReader:
-    """An open archive. Raises ``DamagedArchive`` if it is invalid."""
+    """Reads a VMA archive from a stream. Raises ``DamagedArchive`` if the archive is invalid."""
 
     def __init__(self, stream: Stream) -> None:
         self._stream = stream
@@ -38,7 +38,7 @@ class ArchiveReader:
         self._seen = {device.number: _Seen() for device in self.header.devices}
 
     def extents(self) -> Iterator[Extent]:
-        """Yield the extents in the file's order, cut to the devices' sizes. Raises ``DamagedArchive``."""
+        """Yield the extents in file order, without data beyond a device's end. Raises ``DamagedArchive``."""
         while head := self._read(extents.HEAD_BYTES):
             extent = ExtentHead.parse(head, self.header.uuid)
             data = self._read(extent.blocks * extents.BLOCK_BYTES)
@@ -50,7 +50,10 @@ class ArchiveReader:
             yield Extent(len(extent.entries) * CLUSTER_BYTES, tuple(run for run in runs if run.data))
 
     def missing(self) -> dict[str, int]:
-        """Return the number of bytes of each device that the archive lacks, after ``extents`` has ended."""
+        """Return a mapping from device name to the number of bytes that are missing from the archive.
+
+        Complete devices are left out. Call this after ``extents`` has been read to its end.
+        """
         result = {}
         for device in self.header.devices:
             wanted = -(-device.size_bytes // CLUSTER_BYTES)

@@ -34,7 +34,7 @@ class SeekTable:
 
 
 def read(file: BinaryIO) -> array[int] | None:
-    """Return where each frame begins, and where the last one ends.
+    """Return the file offset of each frame, followed by the offset at which the last frame ends.
 
     Returns ``None`` if the file has no valid table.
     """

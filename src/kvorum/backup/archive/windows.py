@@ -1,8 +1,8 @@
 """Provides random access to the disks in an archive.
 
-This needs an archive that Kvorum has written, whose extents have the clusters of all disks in order, 59 per
-extent. So the position of a cluster is known without a search. The range that one extent covers is called a
-*window*.
+This works only for archives that Kvorum has written. Their extents list the clusters of all disks in order,
+59 per extent, so the extent that holds a cluster can be calculated. The range of disk data that one extent
+covers is called a *window*.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class Range(NamedTuple):
 
 
 class _Window(NamedTuple):
-    """The content of an extent."""
+    """The disk data that one extent covers, with the zero blocks filled in."""
 
     data: bytes | bytearray
     """Empty if all bytes are zero."""
@@ -55,17 +55,17 @@ def has_random_access(path: Path) -> bool:
 
 
 def _is_plain(file: BinaryIO) -> bool:
-    """Return whether an archive is not compressed. The file is at its beginning, before and after."""
+    """Return whether an archive is uncompressed. The file position must be 0, and is reset to 0."""
     magic = file.read(len(header.MAGIC))
     file.seek(0)
     return magic == header.MAGIC
 
 
 class ArchiveWindows:
-    """An open archive. Several threads may use it."""
+    """An archive that is open for reading arbitrary ranges of its disks. It is thread-safe."""
 
     def __init__(self, path: Path) -> None:
-        """Find the extents. Raises ``BackupError`` if the archive does not allow random access."""
+        """Open the archive and locate its extents. Raises ``BackupError`` if it allows no random access."""
         self._file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         try:
             self._find_extents(path)
@@ -89,7 +89,7 @@ class ArchiveWindows:
         return b"".join(parts)
 
     def ranges(self, device: int, offset: int, length: int) -> Iterator[Range]:
-        """Yield the parts of a range in order: data and zeros. Raises ``BackupError``."""
+        """Split a range of a device into parts with data and parts of zeros. Raises ``BackupError``."""
         for window, at, end in self._within(device, offset, length):
             for first, after in window.runs:
                 if after <= at:
@@ -105,7 +105,7 @@ class ArchiveWindows:
                 yield Range(end - at, False)
 
     def _within(self, device: int, offset: int, length: int) -> Iterator[tuple[_Window, int, int]]:
-        """Yield the windows of a range, each with the part that is wanted."""
+        """Yield each window that overlaps a range, with the start and end of the overlap in that window."""
         at = self._firsts[device] * CLUSTER_BYTES + offset
         end = at + length
         while at < end:
@@ -115,7 +115,7 @@ class ArchiveWindows:
             at += size
 
     def _window(self, number: int) -> _Window:
-        """Return a window. When windows are read in order, the next one is prepared meanwhile."""
+        """Return a window. During sequential reads, the next window is decoded in the background."""
         with self._lock:
             wanted = [number, number + 1] if number - 1 in self._windows else [number]
             for each in wanted:
@@ -190,7 +190,7 @@ class ArchiveWindows:
             self._starts.append(self._starts[-1] + HEAD_BYTES + head.blocks * BLOCK_BYTES)
 
     def _part(self, number: int) -> bytes:
-        """Return the header (0) or an extent, decompressed."""
+        """Return one part of the archive, decompressed. Part 0 is the header, and the extents follow."""
         start, end = self._starts[number], self._starts[number + 1]
         data = os.pread(self._file, end - start, start)
         if len(data) < end - start:

@@ -1,7 +1,8 @@
 """Compresses and decompresses Zstandard files with several threads.
 
-Each part is written as an independent frame, so that a reader can start at any frame. A seek table at the end
-has their sizes. Other programs read the frames as one file. RFC 8878 defines the layout of frames.
+Each part of an archive (the header or an extent) is written as an independent frame, so that a reader can
+start at any frame. A seek table at the end lists the frames' sizes. To other programs, the result is an
+ordinary Zstandard file. RFC 8878 defines the layout of frames.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ _LEVEL = 1
 _BLOCK_BYTES = 128 << 10
 """The maximum size of a decompressed block."""
 _MOST_BLOCKS = 32
-"""The number of blocks that are decompressed at once, unless the frame declares a small content size."""
+"""The number of blocks per piece when a frame is split. A frame with a small declared size is not split."""
 _MOST_BYTES = _MOST_BLOCKS * _BLOCK_BYTES
 _SKIPPABLE = b"\x2a\x4d\x18"
 _SIZE_BYTES, _DICTIONARY_BYTES = (0, 2, 4, 8), (0, 1, 2, 4)
@@ -32,7 +33,7 @@ _REPEATED = 1
 
 
 class _Piece(NamedTuple):
-    """Some blocks of one frame."""
+    """Consecutive compressed blocks of one frame. ``first`` and ``last`` mark the frame's start and end."""
 
     packed: bytes
     first: bool
@@ -65,7 +66,7 @@ class ZstdReader:
         self._ready = memoryview(b"")
 
     def read(self, size: int, /) -> memoryview:
-        """Return up to ``size`` bytes, and none at the end.
+        """Return up to ``size`` bytes. An empty result means the end of the file.
 
         Raises ``EOFError`` if the file ends within a frame, ``ZstdError``, and ``OSError``.
         """
@@ -84,7 +85,10 @@ class ZstdReader:
             each.cancel()
 
     def _next(self) -> Future[bytes] | None:
-        """Start to decompress the next piece, and return its future, which also raises read errors."""
+        """Start to decompress the next piece, and return a future of its data, or ``None`` at the end.
+
+        An error in reading the file is raised by the future, not by this method.
+        """
         try:
             piece = next(self._pieces, None)
         except (EOFError, OSError, zstandard.ZstdError) as error:
@@ -101,7 +105,7 @@ class ZstdReader:
 
 
 def _pieces(file: BinaryIO) -> Iterator[_Piece]:
-    """Yield the blocks of a file's frames. Raises ``EOFError`` if the file ends within a frame."""
+    """Split a file's frames into pieces. Raises ``EOFError`` if the file ends within a frame."""
     while start := file.read(1):
         magic = start + _exactly(file, len(MAGIC) - 1)
         if magic[1:] == _SKIPPABLE and start[0] >> 4 == 5:
@@ -143,7 +147,7 @@ def _exactly(file: BinaryIO, size: int) -> bytes:
 
 
 def begins_with_short_frame(file: BinaryIO) -> bool:
-    """Return whether a file's first frame can be decompressed at once, as in Kvorum's backups."""
+    """Return whether a file's first frame is short enough to decompress in one step, as Kvorum's are."""
     try:
         piece = next(_pieces(file), None)
     except (EOFError, zstandard.ZstdError):
@@ -152,9 +156,9 @@ def begins_with_short_frame(file: BinaryIO) -> bool:
 
 
 def frame_starts(file: BinaryIO) -> array[int] | None:
-    """Return where each frame begins, and where the last one ends. Reads the whole file.
+    """Return the file offset of each frame, followed by the end of the last one. Reads the whole file.
 
-    Returns ``None`` if a frame is too long to be decompressed at once, or damaged.
+    Returns ``None`` if a frame is damaged, or too long to be decompressed in one step.
     """
     starts = array("Q", [0])
     try:

@@ -13,9 +13,9 @@ from kvorum.tasks.schedule import OFF, enabled
 def covered(
     jobs: Iterable[Section], owners: Mapping[int, str], users: str, *, always: bool = False
 ) -> set[int]:
-    """Returns the guests in any enabled job, or with ``always`` in any job.
+    """Returns the ids of the guests that the enabled jobs select. With ``always``, disabled jobs count too.
 
-    ``users`` is the text of user.cfg, for the pools.
+    ``owners`` maps each guest id to its node. ``users`` is the text of user.cfg, which defines the pools.
     """
     found: set[int] = set()
     for job in jobs:
@@ -36,9 +36,10 @@ def covered(
 
 
 def reached(jobs: Iterable[Section], owners: Mapping[int, str], users: str) -> set[int]:
-    """Returns the covered guests that are on a node where their job runs.
+    """Returns the guests that a job really backs up: it selects them, and it runs on their node.
 
-    A guest that has left the ``node`` of a job that names it is still covered, so its backup becomes overdue.
+    This differs from ``covered`` for a job that is restricted to one ``node`` and lists a guest that has
+    moved to another node. That guest still counts as covered, so its backup becomes overdue.
     """
     return {
         vmid
@@ -49,7 +50,10 @@ def reached(jobs: Iterable[Section], owners: Mapping[int, str], users: str) -> s
 
 
 def selections(options: Mapping[str, str]) -> int:
-    """Returns in how many ways a job's options select guests. ``all 0`` selects none."""
+    """Returns how many of the selectors ``vmid``, ``pool`` and ``all`` (or ``exclude``) a job uses.
+
+    ``all 0`` does not count.
+    """
     return sum(("vmid" in options, "pool" in options, _selects_all(options)))
 
 

@@ -1,9 +1,13 @@
 """Finds the guests whose last good backup is older than their job's schedule allows. Pure.
 
-The cluster's file ``backup-state.json`` has the start of each guest's last good backup, and the time since
-when a job covers the guest. A guest is overdue if a run of its job was due after the later of these two
-times, and more than the job's shortest interval has passed since that time. The run has a grace period to
-reach the guest: half of the interval, but at most 12 hours.
+The cluster's file ``backup-state.json`` stores two times for each guest: when its last good backup started,
+and since when a job has covered the guest. Starting from the later of the two, a guest is overdue if both of
+these hold:
+
+- The job's next run is past due by more than a grace period. The grace period gives the run time to reach the
+  guest. It is half of the interval to the following run, but at most 12 hours.
+
+- More time has passed than the shortest interval between the job's runs.
 """
 
 from __future__ import annotations
@@ -28,13 +32,13 @@ class Saved(msgspec.Struct, frozen=True):
     """The recorded state of a guest's backups. Fields may only be added."""
 
     since: float = 0.0
-    """The time since when a job covers the guest, in Unix seconds, or 0 if none does."""
+    """The time since which a job has covered the guest, in Unix seconds, or 0 if no job covers it."""
     good: float = 0.0
-    """The start of its last good backup, or 0 if there is none."""
+    """The start of the guest's last good backup, in Unix seconds, or 0 if there is none."""
 
 
 def decode(data: bytes) -> dict[int, Saved]:
-    """Returns the content of the file. A file that can't be read counts as empty."""
+    """Parses backup-state.json into a mapping from guest id to state. An invalid file counts as empty."""
     try:
         return msgspec.json.decode(data, type=dict[int, Saved])
     except msgspec.MsgspecError:
@@ -42,14 +46,18 @@ def decode(data: bytes) -> dict[int, Saved]:
 
 
 def encode(saved: Mapping[int, Saved]) -> bytes:
-    """Returns the file's content."""
+    """Encodes the guests' states as the content of backup-state.json."""
     return msgspec.json.encode({str(vmid): saved[vmid] for vmid in sorted(saved)})
 
 
 def known(
     saved: Mapping[int, Saved], covered: Collection[int], exist: Iterable[int], now: float
 ) -> dict[int, Saved]:
-    """Returns the updated record, with the guests that exist and that jobs cover now."""
+    """Returns ``saved``, updated for the guests that exist and those that jobs cover now.
+
+    Removed guests are dropped. ``since`` becomes ``now`` for a newly covered guest, and 0 for an uncovered
+    one.
+    """
     found = {}
     for vmid in exist:
         before = saved.get(vmid, Saved())
@@ -87,7 +95,10 @@ def _is_overdue(event: CalendarEvent, saved: Saved, now: float) -> bool:
 
 
 def _shortest_interval(event: CalendarEvent, run: datetime.datetime) -> float:
-    """Returns the shortest time between the runs from ``run`` on, in seconds. There must be a next run."""
+    """Returns the shortest interval between the next few runs, starting at ``run``, in seconds.
+
+    The schedule must have at least one run after ``run``.
+    """
     runs = [run]
     while len(runs) < _RUNS_COMPARED and (following := event.next_after(runs[-1])) is not None:
         runs.append(following)

@@ -14,13 +14,13 @@ from kvorum.tasks.scheduler import FILE
 
 
 class JobsOfGuests(GuestBackupJobs):
-    """The backup jobs in jobs.cfg."""
+    """Removes destroyed guests from the backup jobs in jobs.cfg."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
 
     async def forget(self, vmid: int, who: str) -> None:
-        """See ``GuestBackupJobs``."""
+        """Remove a guest from every backup job that lists it. A job left without guests is deleted."""
 
         def plan() -> tuple[Sequence[Operation], Sequence[Expect], None]:
             file = self._store.read(FILE)
@@ -35,7 +35,7 @@ class JobsOfGuests(GuestBackupJobs):
 
 
 def _without(job: Section, vmid: int) -> Section | None:
-    """Returns the job without a guest, or ``None`` if it was the job's only one."""
+    """Returns the job with a guest removed from its lists, or ``None`` if it then selects no guest."""
     left = job
     for key in ("vmid", "exclude"):
         named = re.findall(r"[^,;\s]+", job.options.get(key, ""))
@@ -44,6 +44,7 @@ def _without(job: Section, vmid: int) -> Section | None:
         if others := [each for each in named if each != str(vmid)]:
             left = left.changed({key: ",".join(others)})
         else:
-            # ``exclude`` implies ``all``, so the job must go on selecting all guests without it.
+            # ``exclude`` implies ``all``. When it is removed, set ``all`` so that the job still selects all
+            # guests.
             left = left.changed({"all": "1"} if key == "exclude" else {}, {key})
     return left if selections(left.options) or left is job else None

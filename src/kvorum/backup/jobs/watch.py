@@ -15,7 +15,7 @@ from kvorum.store import Expect, Store, Write
 
 
 def last_backups(store: Store) -> dict[int, Saved]:
-    """Returns the cluster's record of the guests' backups."""
+    """Returns the content of backup-state.json: a mapping from guest id to the state of its backups."""
     file = store.read(FILE)
     return decode(file.data) if file is not None else {}
 

@@ -38,7 +38,7 @@ class JobId(Parameters):
 
 
 class JobParameters(BackupParameters):
-    """The options of a job besides those of its backups."""
+    """The parameters of a backup job: the options of ``vzdump``, plus the schedule and related settings."""
 
     schedule: Schedule | None = Field(None, description="When the job runs, such as 'sat 02:00'.")
     starttime: str | None = Field(
@@ -55,7 +55,7 @@ class JobParameters(BackupParameters):
     comment: str | None = Field(None, max_length=512, description="Description for the job.")
 
     def settings(self) -> dict[str, str]:
-        """Returns the options in the format of the file."""
+        """Returns the given options as text for jobs.cfg. ``starttime`` and ``dow`` become ``schedule``."""
         given = self.given()
         start, days = given.pop("starttime", None), given.pop("dow", None)
         given.pop("id", None)
@@ -174,7 +174,7 @@ def _disks(config: GuestConfig) -> list[Row]:
 
 
 def _row(job: Section) -> Row:
-    """Returns a job's row. It includes the default mode and storage, which some clients expect."""
+    """Returns a job as the API lists it. Mode and storage are always set, because clients expect them."""
     row: Row = {"mode": BUILT_IN["mode"], "storage": DEFAULT_STORAGE}
     for key, text in job.options.items():
         if key in _FLAGS:
@@ -205,7 +205,7 @@ def _check(ctx: Context, settings: Mapping[str, str]) -> None:
 
 
 def _check_selection(settings: Mapping[str, str]) -> None:
-    """Raise ``ParameterError`` unless there is exactly one selection of guests."""
+    """Raise ``ParameterError`` unless the job selects its guests in exactly one way: by id, pool or all."""
     if coverage.selections(settings) != 1:
         raise ParameterError(
             {

@@ -33,7 +33,7 @@ CONTAINERS = "Has no effect: it applies only to containers."
 
 
 class BackupParameters(Parameters):
-    """The known options. Those for containers are accepted but have no effect."""
+    """The options of ``vzdump`` and of backup jobs. Those for containers are accepted but have no effect."""
 
     vmid: Vmids | None = Field(None, description="The IDs of the guests to back up.")
     all: Boolean | None = Field(None, description="Back up all guests of the node.")
@@ -115,5 +115,5 @@ class BackupParameters(Parameters):
     )
 
     def given(self) -> dict[str, object]:
-        """Returns the given options by their names."""
+        """Returns the options that the caller has set, keyed by their names in the API."""
         return self.model_dump(by_alias=True, exclude_none=True)

@@ -60,7 +60,7 @@ async def restore(ctx: Context, p: RestoreParameters) -> Work:
 
 
 class RestoreWork(Restoring):
-    """Checks the caller's permissions, and restores."""
+    """Checks the permissions for a restore request, and returns the task that restores the guest."""
 
     def __init__(self, restores: Restores) -> None:
         self._restores = restores
@@ -116,9 +116,10 @@ async def find_archive(ctx: Context, archive: str) -> Archive:
 
 
 def _check_vm(ctx: Context, options: RestoreOptions) -> None:
-    """Check the right to make or overwrite the VM.
+    """Check that the caller may create or overwrite the VM.
 
-    Whoever may back up a VM may also restore it, but needs the usual rights to change or start it.
+    VM.Backup is enough to restore over an existing VM. Changing its settings or starting it needs the usual
+    privileges as well.
     """
     registry, path = ctx.service(GuestManager).registry, f"/vms/{options.vmid}"
     there = registry.exists(options.vmid)

@@ -61,7 +61,7 @@ async def restore_test(ctx: Context, p: RestoreTestParameters) -> Work:
 
 
 async def start_next_test(ctx: Context, storage: str, vmids: Collection[int]) -> None:
-    """Start a test for the guest whose last test was the longest ago."""
+    """Start a restore test of one backup: the newest one of the guest that was tested least recently."""
     try:
         volumes = await ctx.service(Storages).content(storage, None, ("backup",))
         if (backup := next_backup(volumes, vmids)) is not None:

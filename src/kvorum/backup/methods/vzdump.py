@@ -47,11 +47,11 @@ from kvorum.store import Store
 from kvorum.tasks import TaskRunner
 
 _NOT_TOLD = frozenset({"vmid", "node", "stop"})
-"""The options that are left out in the first line of the log."""
+"""The options that the command line in the first line of the task log does not show as ``--name value``."""
 _FOR_ROOT = ("dumpdir", "script", "tmpdir", "job-id")
 _FOR_ADMINS = ("bwlimit", "ionice", "performance")
 _OF_THE_NODE = frozenset({"dumpdir", "exclude-path", "mailto", "script", "tmpdir"})
-"""Options about the node itself, which only callers who may audit the node can see."""
+"""The defaults that reveal details of the node. Only callers with Sys.Audit on the node see them."""
 
 
 class VzdumpParameters(BackupParameters):
@@ -150,7 +150,7 @@ async def extract_config(ctx: Context, p: ExtractParameters) -> str:
 
 
 async def merged_options(ctx: Context, given: Mapping[str, object]) -> dict[str, object]:
-    """Return the options with the node's and the storage's defaults.
+    """Return the given options, with defaults from the storage, vzdump.conf and ``BUILT_IN`` for the rest.
 
     Raises ``KvorumError`` if the given storage does not exist. A missing default storage is not an error,
     because the backup may not need it.
@@ -169,7 +169,7 @@ async def merged_options(ctx: Context, given: Mapping[str, object]) -> dict[str,
 def _selected(ctx: Context, p: VzdumpParameters) -> list[int]:
     """Return the guests of this node to back up.
 
-    Given ids that exist on no node are included, so that they are reported as failed.
+    A requested id that exists on no node is included too, so that its backup is reported as failed.
     """
     owner_of, here = owners(ctx.store.guests()), ctx.store.node
     chosen = [p.vmid is not None, p.pool is not None, bool(p.all) or p.exclude is not None]

@@ -32,7 +32,11 @@ def _parts(inode: int) -> tuple[int, int, int]:
 
 
 class BackupFiles(pyfuse3.Operations):
-    """The files of one backup. ``failure`` gets the first error of ``fetch``."""
+    """The FUSE file system with the files of one backup.
+
+    ``fetch`` reads a piece from the guest's disk. The future ``failure`` resolves to the first error that
+    ends the backup.
+    """
 
     supports_dot_lookup = False
 
@@ -120,7 +124,10 @@ class BackupFiles(pyfuse3.Operations):
 
 @contextlib.asynccontextmanager
 async def mounted(files: BackupFiles, place: Path) -> AsyncIterator[None]:
-    """Mount the files while the context is open; once per process. Raises ``BackupError``."""
+    """Mount the files while the context is open. A process can have only one such mount.
+
+    Raises ``BackupError``.
+    """
     pyfuse3.asyncio.enable()
     try:
         pyfuse3.init(files, str(place), {"fsname=kvorum-backup", "ro"})

@@ -20,12 +20,12 @@ PIECES_PER_FOLDER = 1000
 EMPTY = 0
 """The generation of a piece that has only zeros, and therefore no file."""
 SCRUB_CYCLE = 32
-"""Within this many backups, each unchanged piece is read back once."""
+"""The number of consecutive backups over which every unchanged piece is read back and checked once."""
 _Name = Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9_.-]*\Z")]
 
 
 class Piece(NamedTuple):
-    """A part of a disk."""
+    """A part of a disk, at most ``PIECE_BYTES`` long, that restic sees as one file."""
 
     device: str
     number: int
@@ -52,11 +52,14 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Manifest(msgspec.Struct, frozen=True, kw_only=True):
-    """The content of a backup."""
+    """The description of a backup that is stored as manifest.json: its configuration files and its disks."""
 
     version: int = VERSION
     generation: int
-    """The base backup's generation plus one, or 1. It is also the modification time of new files."""
+    """The backup's sequence number: one more than that of the backup it builds on, or 1 if there is none.
+
+    Pieces that this backup reads from the disks get this number as their files' modification time.
+    """
     created: int
     configs: dict[_Name, str]
     disks: dict[_Name, Disk]
@@ -78,7 +81,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
         return Piece(device, number, size, disk.generations[number])
 
     def pieces(self) -> Iterator[Piece]:
-        """Returns the pieces that have a file."""
+        """Yields the non-empty pieces of all disks. Only these are stored as files."""
         for device, disk in self.disks.items():
             yield from (self.piece(device, at) for at, each in enumerate(disk.generations) if each != EMPTY)
 
@@ -108,7 +111,11 @@ class _Versioned(msgspec.Struct):
 def following(
     base: Manifest | None, disks: Mapping[str, DiskState], configs: Mapping[str, str], created: int
 ) -> Manifest:
-    """Returns the manifest of a new backup. Only pieces that are unchanged keep their generation."""
+    """Returns the manifest of a new backup that builds on ``base``.
+
+    A piece keeps its old generation only if the dirty bitmap shows that it is unchanged. A piece that is
+    changed or has no bitmap gets the new generation, or ``EMPTY`` if it has no data.
+    """
     generation = base.generation + 1 if base is not None else 1
     found = {}
     for device, state in disks.items():
@@ -122,7 +129,7 @@ def following(
 
 
 def parse(text: bytes | str, name: str) -> Manifest:
-    """Returns the manifest of the backup ``name``. Raises ``DamagedArchive``."""
+    """Parses a manifest.json. ``name`` identifies the backup in errors. Raises ``DamagedArchive``."""
     try:
         if (version := msgspec.json.decode(text, type=_Versioned).version) != VERSION:
             raise DamagedArchive(f"'{name}' has format {version}; restore it with a newer version of Kvorum")

@@ -47,7 +47,7 @@ def look(snapshot: Snapshot) -> Content:
 
 
 def extract(job: Extract, snapshot: Snapshot, say: Say) -> Extracted:
-    """Write the disks of a backup. Raises ``KvorumError``."""
+    """Restore the disks of a backup to the job's new disks. Raises ``KvorumError``."""
     with opened(snapshot, say) as backup, new_disks(job) as disks:
         pace = Pace(backup.manifest.size, job.rate_bytes_s, say)
         pace.skip(zero=backup.manifest.empty_bytes)
@@ -66,13 +66,13 @@ def serve(job: Serve, snapshot: Snapshot, say: Say) -> Serving:
 
 
 def manifest_of(snapshot: Snapshot) -> Manifest:
-    """Returns the manifest of a backup without a mount. Raises ``KvorumError``."""
+    """Reads a backup's manifest with ``restic dump``, which needs no mount. Raises ``KvorumError``."""
     text = snapshot.repository.run("dump", "--no-lock", snapshot.id, f"/{manifest.FILE}")
     return manifest.parse(text, str(snapshot))
 
 
 class MountedBackup:
-    """A backup whose files can be read. Its methods raise ``DamagedArchive``."""
+    """A backup that is mounted with ``restic mount``. Its methods raise ``DamagedArchive``."""
 
     def __init__(self, snapshot: Snapshot, folder: Path) -> None:
         self._snapshot = snapshot
@@ -87,7 +87,7 @@ class MountedBackup:
         return data
 
     def read_all(self, pieces: Iterable[Piece]) -> Iterator[tuple[Piece, bytes]]:
-        """Returns pieces with their content, while restic already fetches the next ones."""
+        """Yields each piece with its content, in order. Threads read the following pieces ahead."""
         ahead = deque[Future[tuple[Piece, bytes]]]()
         with ThreadPoolExecutor(READERS) as threads:
             for piece in pieces:
@@ -155,7 +155,7 @@ class LockWait:
         self._tries = 0
 
     def wait(self, error: RepositoryLocked) -> None:
-        """Return when the next try is due. Raises ``error`` after the deadline."""
+        """Sleep until the next try, and remove stale locks. Raises ``error`` after ``LOCK_WAIT_S``."""
         if time.monotonic() > self._deadline:
             raise error
         if self._tries == 1:
@@ -198,13 +198,13 @@ class _ServedDisk(nbd_server.ReadOnlyDisk):
         return ((end - first, piece.generation != EMPTY) for piece, first, end in self._parts(offset, length))
 
     def _parts(self, offset: int, length: int) -> Iterator[tuple[Piece, int, int]]:
-        """Returns the pieces of a range, each with the range's start and end within it."""
+        """Yields each piece that overlaps a range, with the start and end of the overlap in that piece."""
         for piece in map(self._piece, range(offset // PIECE_BYTES, -(-(offset + length) // PIECE_BYTES))):
             yield piece, max(offset - piece.offset, 0), min(offset + length - piece.offset, piece.size)
 
 
 def _runs(data: bytes) -> Iterator[tuple[int, int]]:
-    """Returns the start and the end of each part between clusters of zeros, so that disks stay sparse."""
+    """Yields the (start, end) of each range of non-zero clusters. Writing only these keeps a disk sparse."""
     first = 0
     for at in range(0, len(data), CLUSTER_BYTES):
         if data.startswith(_ZEROS, at):

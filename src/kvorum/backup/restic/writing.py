@@ -32,7 +32,7 @@ from kvorum.storage.restic.repository import END_S, Repository, RepositoryLocked
 
 _UNREAD = -1
 _WARNED = 3
-"""restic's exit status if it skipped a file, and also if it only re-sent data that the repository lost."""
+"""restic's exit status for warnings: it skipped a file, or merely re-sent data the repository had lost."""
 
 
 class _Summary(msgspec.Struct):
@@ -46,7 +46,7 @@ class _Summary(msgspec.Struct):
 
 
 def save(job: Save, say: Say) -> Packed:
-    """Write the snapshot, and read it back. Raises ``KvorumError``."""
+    """Back up the disks as a restic snapshot, and read it back to check it. Raises ``KvorumError``."""
     yield_to_guests(job.ionice)
     base = _base(job, say)
     with contextlib.ExitStack() as stack:
@@ -74,9 +74,9 @@ def save(job: Save, say: Say) -> Packed:
 class _Source:
     """Reads pieces from the guest's disks, and remembers their checksums.
 
-    Empty pieces, and pieces that were read, are released, so that the guest can overwrite them without a
-    copy-before-write. Unchanged pieces stay readable, because restic asks for them if the repository has lost
-    their data.
+    QEMU is told to forget the empty pieces at once, and each other piece after it was read. The guest can
+    then overwrite them without a copy-before-write. Unchanged pieces stay readable, because restic asks for
+    them if the repository has lost their data.
     """
 
     def __init__(self, manifest: Manifest, clients: Mapping[str, NbdClient], pace: Pace) -> None:
@@ -93,7 +93,7 @@ class _Source:
                 first = end
 
     def fetch(self, piece: Piece) -> bytes:
-        """Reads a piece and releases it, so it can be fetched only once. Raises ``NbdError``."""
+        """Reads a piece and tells QEMU to forget it, so it can be fetched only once. Raises ``NbdError``."""
         client = self._clients[piece.device]
         data = client.read(piece.offset, piece.size)
         client.forget(piece.offset, piece.size)
@@ -102,12 +102,15 @@ class _Source:
         return data
 
     def had(self, piece: Piece, data: bytes) -> bool:
-        """Returns whether ``fetch`` has returned this content for the piece."""
+        """Returns whether ``data`` has the checksum that the piece had when ``fetch`` read it."""
         return self._checksums[piece.device][piece.number] == zlib.crc32(data)
 
 
 def _base(job: Save, say: Say) -> Manifest | None:
-    """Returns the manifest of the backup since which the dirty bitmaps track changes, if there is one."""
+    """Returns the manifest of the base backup, or ``None`` if the disks must be read in full.
+
+    The base is the backup at which the dirty bitmaps began to track changes.
+    """
     if not job.base or not any(disk.bitmap for disk in job.disks):
         return None
     try:
@@ -129,7 +132,8 @@ async def _upload(job: Save, source: _Source, parent: str, say: Say) -> _Summary
 
 
 async def _run_restic(job: Save, files: BackupFiles, place: Path, parent: str) -> _Summary:
-    # Without --force, restic would choose a parent itself, whose times say nothing about these disks.
+    # Without --force, restic would choose a parent snapshot itself, and skip files by comparing with
+    # modification times that are unrelated to these disks.
     since = ("--parent", parent) if parent else ("--force",)
     restic = await asyncio.create_subprocess_exec(
         # With cwd=, Python would wait for the child's chdir, and could not answer FUSE meanwhile.
@@ -159,7 +163,7 @@ async def _run_restic(job: Save, files: BackupFiles, place: Path, parent: str) -
 async def _outputs(
     restic: asyncio.subprocess.Process, repository: Repository, files: BackupFiles
 ) -> tuple[bytes, str]:
-    """Returns restic's output and its last errors when it has ended."""
+    """Waits until restic exits, and returns its stdout and the last lines of its stderr."""
     assert restic.stdout is not None and restic.stderr is not None
     output, errors = asyncio.create_task(restic.stdout.read()), deque[str](maxlen=20)
     async for line in restic.stderr:

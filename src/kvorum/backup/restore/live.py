@@ -1,13 +1,13 @@
 """Restores a VM while it runs. The VM starts at once, and reads data not yet restored from the backup.
 
-1. A worker serves the backup's disks by NBD.
-2. QEMU starts with an empty overlay over each of them. The overlays take what the VM writes.
-3. QEMU mirrors each disk to its new volume. Once every write goes there too, the configuration is completed,
-   and QEMU switches to the volumes.
+1. A worker serves the backup's disks over NBD.
+2. QEMU starts with an empty overlay on top of each served disk. The VM's writes go to the overlays.
+3. QEMU mirrors each disk to its new volume. When all mirrors are in sync, the configuration is unlocked, and
+   QEMU switches to the volumes.
 
-Until the last step, the configuration has the lock ``create``. If the restore ends earlier for any reason,
-the VM is ended and removed, like every VM whose creation was interrupted (``Unfinished``). The backup is only
-read.
+Until the last step, the configuration has the lock ``create``. If the restore stops earlier for any reason,
+the VM is killed and removed, like every VM whose creation was interrupted (``Unfinished``). The backup is
+never modified.
 """
 
 from __future__ import annotations
@@ -86,7 +86,10 @@ class LiveRestore:
             self._socket.unlink(missing_ok=True)
 
     async def _copy(self, place: Place) -> None:
-        """Restore a disk before the VM starts. This is for disks that are small or read-only."""
+        """Restore a disk completely before the VM starts. This is for disks that QEMU can't mirror.
+
+        Those are read-only disks, and small ones such as the EFI variables and the TPM's state.
+        """
         volume = self._config.disks[place.key].volume
         assert volume is not None
         kind = self._storages.of(volume)
@@ -101,7 +104,8 @@ class LiveRestore:
         config = await next_start.applied(registry, self._storages, self._config, say)
         await hooks.run(self._storages, config, Phase.PRE_START, say)
         self._config = config = await next_start.with_cloudinit(registry, self._storages, config)
-        # QEMU keeps the overlays open. Their files are deleted, so they vanish when it closes them.
+        # The overlays' files are deleted once QEMU has opened them, so their space is freed when QEMU closes
+        # them.
         with tempfile.TemporaryDirectory(dir=self._scratch) as folder:
             over = {}
             for place in places:
@@ -121,7 +125,7 @@ class LiveRestore:
         return guest
 
     async def _complete(self, guest: RunningGuest, places: Sequence[Place], who: str) -> None:
-        """Complete the configuration, and have QEMU use only the new volumes."""
+        """Remove the lock ``create`` from the configuration, and switch QEMU over to the new volumes."""
         unlocked = self._config.edit({}, frozenset({"lock"}))
         await self._manager.registry.replace(self._config, unlocked, who=who)
         self._config = guest.config = unlocked

@@ -37,12 +37,12 @@ class Place:
     """The disk's original storage. Empty if it was on none."""
     format: str
     disk: Disk
-    """The disk with its options."""
+    """The drive as the backup's configuration defines it, with its options."""
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """A guest that is to be restored. Its drives have no volumes yet."""
+    """The settings and disks of a guest that is to be restored. No volumes have been allocated yet."""
 
     settings: Mapping[str, str]
     """All settings except for the drives that get volumes."""
@@ -51,7 +51,7 @@ class Plan:
     """The cloud-init drives. A restore generates them instead of reading them from the archive."""
     firewall: str = ""
     remarks: tuple[str, ...] = field(default=())
-    """What the user should know before anything is written."""
+    """Warnings for the user, such as a missing bridge. They are logged before anything is written."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,9 +72,11 @@ def plan_of(
     mac_prefix: str = MAC_PREFIX,
     changes: Mapping[str, str] | None = None,
 ) -> Plan:
-    """Return the guest for an archive's configuration and disks. ``devices`` has the disks' sizes.
+    """Return the plan for restoring an archive as guest ``vmid``.
 
-    ``changes`` replace the backup's settings. Raises ``BackupError`` if the archive has no VM.
+    ``configs`` maps the archive's file names to their texts, and ``devices`` maps its disks' names to their
+    sizes in bytes. ``changes`` override settings of the backup. Raises ``BackupError`` if the archive
+    contains no VM configuration.
     """
     if CONFIG not in configs:
         raise BackupError(f"the archive has no '{CONFIG}', so it is not the backup of a VM")
@@ -112,7 +114,11 @@ def plan_of(
 
 
 def _places(config: GuestConfig, devices: Mapping[str, int]) -> tuple[Place, ...]:
-    """Return each device's original drive and storage, from the ``qmdump#map`` comments or else its name."""
+    """Return the original drive, storage and format of each disk in the archive.
+
+    They come from the ``qmdump#map`` comments. Without a comment, the drive is derived from the device's
+    name.
+    """
     mapped = {match[2]: match for match in _MAP.finditer(config.document.description)}
     found = []
     for device, size in devices.items():
@@ -133,7 +139,10 @@ def _places(config: GuestConfig, devices: Mapping[str, int]) -> tuple[Place, ...
 
 
 def _without_data(key: str, disk: Disk, here: NodeResources) -> tuple[str, str]:
-    """Return the new setting for a drive that is not in the archive, and a remark about it."""
+    """Return the new setting and a warning for a drive whose data is not in the archive.
+
+    An empty setting means that the drive is left out. The warning may be empty too.
+    """
     volume = disk.volume
     if disk.file == "none":
         return str(disk), ""
@@ -157,7 +166,10 @@ def _notes(config: GuestConfig) -> str:
 
 
 def _cards(config: GuestConfig, settings: Mapping[str, str], unique: bool, prefix: str) -> dict[str, str]:
-    """Return the network cards, with new addresses if ``unique``."""
+    """Return the network cards with new MAC addresses if ``unique`` is set, else no cards.
+
+    Cards that the request overrides are left out.
+    """
     cards = {key: nic for key, nic in config.nics.items() if settings.get(key) == config.settings[key]}
     fresh = {key: str(nic.with_mac("")) for key, nic in cards.items()} if unique else {}
     return generated(config.vmid, fresh, prefix)

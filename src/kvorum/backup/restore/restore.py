@@ -1,7 +1,7 @@
-"""Restores a guest: fills new volumes from the archive, then puts them in place with one write to the store.
+"""Restores a guest: fills new volumes from the archive, then writes the configuration in one step.
 
-Before that write, an overwritten guest is unchanged, and a new one is only an empty, locked configuration.
-New volumes are recorded (``Unfinished``), and removed after an interruption.
+Until that write, a guest that is being overwritten is unchanged, and a new guest is only an empty, locked
+configuration. The new volumes are recorded in ``Unfinished``, so that they are removed after an interruption.
 """
 
 from __future__ import annotations
@@ -94,10 +94,11 @@ class Restores:
         log: TaskLog,
         ha: HighAvailability | None = None,
     ) -> None:
-        """Restore the guest. If ``ha`` manages it, the start is left to HA. Raises ``KvorumError``.
+        """Restore the guest, and start it if requested (through ``ha`` if HA manages the guest).
 
         An error before the configuration is replaced leaves everything as it was. The firewall rules, the
-        pool and the start follow that step, so the guest stays restored if one of them fails.
+        pool and the start follow that step, so the guest stays restored if one of them fails. Raises
+        ``KvorumError``.
         """
         options, vmid = prepared.options, prepared.options.vmid
         for remark in prepared.plan.remarks:
@@ -157,7 +158,7 @@ class Restores:
         return await Removal(self._manager, self._storages, self._unfinished).check(vmid)
 
     def _source(self, archive: Archive) -> StorageKind | None:
-        """Return the storage of a backup, if it is on one."""
+        """Return the storage that holds a backup, or ``None`` for a file outside all storages."""
         if isinstance(archive, str):
             return self._storages.holding(Path(archive))
         return self._storages.get(archive.repository.storage)
@@ -170,7 +171,10 @@ class Restores:
         return True
 
     def _targets(self, options: RestoreOptions, plan: Plan) -> dict[str, tuple[StorageKind, str]]:
-        """Return each disk's storage and format. Raises ``ParameterError`` with all disks that have none."""
+        """Return a mapping from drive key to the target storage and format.
+
+        Raises a ``ParameterError`` that lists all disks for which there is no usable storage.
+        """
         found, lacking = {}, []
         for place in plan.places:
             try:
@@ -188,7 +192,10 @@ class Restores:
     async def _allocate(
         self, prepared: Prepared, under_way: VolumeOperation, log: TaskLog
     ) -> dict[str, Disk]:
-        """Allocate the new volumes, and return the drives by key. Only cloud-init drives have content yet."""
+        """Allocate the new volumes, and return a mapping from drive key to the new drive.
+
+        The volumes are still empty, except for cloud-init drives.
+        """
         made = {}
         for place in prepared.plan.places:
             kind, format = prepared.targets[place.key]
@@ -272,7 +279,7 @@ class Restores:
 
 @contextlib.asynccontextmanager
 async def _served(images: Mapping[str, Source]) -> AsyncIterator[str]:
-    """Serve new volumes for writing, and yield the path of the socket. Raises ``GuestError``."""
+    """Export the new volumes over NBD for writing, and yield the socket's path. Raises ``GuestError``."""
     if not images:
         yield ""
         return

@@ -1,7 +1,7 @@
 """Starts test VMs, observes whether they boot, and removes them.
 
-A VM counts as booted when its guest agent answers. Without an agent, it must read enough from its disks and
-keep running.
+A VM counts as booted when its guest agent answers. A VM without an agent counts as booted if it reads
+``LEAST_READ_BYTES`` from its disks and is still running ``SETTLE_S`` seconds later.
 """
 
 from __future__ import annotations
@@ -27,7 +27,10 @@ READ_DEADLINE_S = 180.0
 SETTLE_S = 20.0
 """Seconds for which a VM without an agent has to keep running after it has read enough."""
 LEAST_READ_BYTES = 4 << 20
-"""The bytes that a VM must read. A boot loader that finds no OS reads less, and every kernel is larger."""
+"""How many bytes a VM must read from its disks to count as booted.
+
+A boot loader that finds no operating system reads less, and every kernel is larger.
+"""
 _LOOK_EVERY_S = 1.0
 
 
@@ -44,9 +47,9 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class TestVms:
-    """The test VMs of one kind on this node.
+    """Creates, boots and removes test VMs on this node. Each kind of test has its own instance.
 
-    Each one is recorded before it is made, so that it is removed even if the daemon dies.
+    Each VM is recorded in ``folder`` before it is created, so that it is removed even if the daemon dies.
     """
 
     def __init__(self, manager: GuestManager, removal: Removal, folder: Path) -> None:
@@ -56,7 +59,7 @@ class TestVms:
         self.left = self._intents.left
 
     async def boot(self, vmid: int, name: str, make: Callable[[], Awaitable[None]], log: TaskLog) -> str:
-        """Creates a VM with ``make``, starts it, and returns a sentence with the evidence that it booted.
+        """Creates a VM with ``make``, starts it, and returns a message with the evidence that it booted.
 
         The VM is removed in any case.
         """
@@ -71,7 +74,7 @@ class TestVms:
                 await asyncio.shield(self._intents.finish_one(intent, record, self._remove, log.warn))
 
     async def finish(self) -> None:
-        """Remove the test VMs that an earlier daemon or a failure has left."""
+        """Remove the test VMs that are left over from a crash of the daemon or from a failed removal."""
         await self._intents.finish(self._remove)
 
     async def _remove(self, record: Record) -> None:
@@ -83,7 +86,7 @@ class TestVms:
 
 
 async def observe(manager: GuestManager, vmid: int) -> str:
-    """Waits until a VM that was just started has booted, and returns a sentence with the evidence.
+    """Waits until a VM that was just started has booted, and returns a message with the evidence.
 
     Raises ``BackupError`` if the VM does not boot.
     """
@@ -114,7 +117,7 @@ async def observe(manager: GuestManager, vmid: int) -> str:
 
 
 def _check_reads(manager: GuestManager, vmid: int, began: float) -> None:
-    """Raise ``BackupError`` if a VM has run for ``READ_DEADLINE_S`` seconds and has hardly read anything."""
+    """Raise ``BackupError`` after ``READ_DEADLINE_S``. Call this while a VM has read too little."""
     if _check(manager, vmid, began) > READ_DEADLINE_S:
         raise BackupError(
             f"the VM started, but read less than {LEAST_READ_BYTES >> 20} MiB from its disks within "
@@ -123,7 +126,7 @@ def _check_reads(manager: GuestManager, vmid: int, began: float) -> None:
 
 
 def _check(manager: GuestManager, vmid: int, began: float) -> float:
-    """Returns for how many seconds the VM has been running. Raises ``BackupError`` if it has ended."""
+    """Returns the seconds since ``began``. Raises ``BackupError`` if the VM is no longer running."""
     passed = time.monotonic() - began
     guest = manager.running(vmid)
     if guest is None or guest.process.ended.is_set():

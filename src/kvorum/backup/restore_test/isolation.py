@@ -1,6 +1,6 @@
 """Defines test VMs, checks whether there is room for one, and selects the next backup to test. Pure.
 
-VMs that are made from replicas follow the same rules.
+The same rules apply to the VMs that test a replica.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from kvorum.guests.config.devices import boot_order
 from kvorum.storage import Volume, prune
 
 FIRST_ID, IDS = 999_990_000, 10_000
-"""The range of ids for test VMs, which users rarely choose."""
+"""The first id and the number of ids for test VMs. Users rarely choose ids this high."""
 RESERVE_BYTES = 1 << 30
 """The space that a test leaves free in the node's memory and on each storage."""
 _OUTSIDE = re.compile(
@@ -26,14 +26,14 @@ _EMPTY_DRIVE = "none,media=cdrom"
 
 
 def is_outside(key: str, value: str) -> bool:
-    """Returns whether a setting reaches outside the VM, or makes the node treat the VM specially."""
+    """Returns whether a setting gives access to the host or network, or changes how the node treats a VM."""
     return bool(_OUTSIDE.fullmatch(key)) or (key.startswith("serial") and value != "socket")
 
 
 def isolated(plan: Plan, name: str) -> Plan:
-    """Returns the plan of a VM with this name that can't reach anything outside.
+    """Returns a copy of the plan for a test VM called ``name``, cut off from the host and the network.
 
-    It has no network cards, no devices or folders of the host, no CDs, and no scripts.
+    The VM has no network cards, no devices or folders of the host, no CDs, and no hook script.
     """
     settings = {
         key: value for key, value in plan.settings.items() if not (key in _LEFT_OUT or is_outside(key, value))
@@ -66,7 +66,7 @@ def lacking_memory(config: GuestConfig, free: int) -> str:
 def lacking(plan: Plan, storages: Mapping[str, str], free: Mapping[str, int], memory: int) -> str:
     """Returns why there is not enough memory or disk space for a test VM (empty if there is enough).
 
-    ``storages`` has the storage of each disk by its key, ``free`` the free bytes on each storage, and
+    ``storages`` maps each drive key to its storage, and ``free`` maps each storage to its free bytes.
     ``memory`` is the node's free memory in bytes.
     """
     if why := lacking_memory(GuestConfig.parse(100, "").edit(plan.settings), memory):
@@ -85,7 +85,10 @@ def lacking(plan: Plan, storages: Mapping[str, str], free: Mapping[str, int], me
 
 
 def next_backup(volumes: Iterable[Volume], vmids: Collection[int]) -> Volume | None:
-    """Returns the newest backup of the guest whose last test was the longest ago, or ``None``."""
+    """Returns the backup to test next: the newest one of the guest that was tested least recently.
+
+    Only the guests in ``vmids`` are considered. Returns ``None`` if none of them has a backup.
+    """
     newest: dict[int, Volume] = {}
     tested: dict[int, int] = {}
     for volume in volumes:

@@ -53,7 +53,7 @@ class RestoreTests:
     async def run(
         self, prepared: Prepared, volume: VolumeId, *, rate_kib_s: int = 0, who: str, log: TaskLog
     ) -> None:
-        """Test a backup and store the result with it. Raises ``KvorumError`` if the VM does not boot."""
+        """Test a backup, and save the result on its storage. Raises ``KvorumError`` if the test fails."""
         if self._turn.locked():
             log.line("another restore test is running on this node; waiting until it has ended")
         async with self._turn:
@@ -73,7 +73,7 @@ class RestoreTests:
         log.line(f"restore test passed: {text}")
 
     async def finish(self) -> None:
-        """Remove the test VM that an earlier daemon or a failure has left."""
+        """Remove the test VMs that are left over from a crash of the daemon or from a failed removal."""
         await self._vms.finish()
 
     async def _check_room(self, prepared: Prepared) -> None:
@@ -87,7 +87,7 @@ class RestoreTests:
             raise BackupError(f"not enough resources for a restore test: {why}")
 
     async def _boot(self, prepared: Prepared, rate_kib_s: int, who: str, log: TaskLog) -> str:
-        """Restores and boots the test VM, and returns the evidence of the boot. The VM is always removed."""
+        """Restores, boots and removes the test VM. Returns a message with the evidence that it booted."""
         return await self._vms.boot(
             prepared.options.vmid,
             prepared.plan.settings["name"],

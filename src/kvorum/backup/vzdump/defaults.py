@@ -72,7 +72,7 @@ class DefaultsFile:
         return read_defaults(self._text())
 
     def ignored(self) -> list[str]:
-        """Returns a sentence for each line that has no effect. Blocks."""
+        """Returns a message for each line of the file that has no effect. Blocks."""
         return ignored_lines(self._text())
 
     def _text(self) -> str:
@@ -85,7 +85,7 @@ class DefaultsFile:
 
 
 def ignored_lines(text: str) -> list[str]:
-    """Returns a sentence for each line of vzdump.conf that has no effect, such as a misspelled option."""
+    """Returns a message for each line of vzdump.conf that has no effect, such as a misspelled option."""
     file, known = OptionsFile.parse(text), BackupDefaults.__annotations__
     found = [str(problem) for problem in file.problems]
     for name in file.values:

@@ -43,7 +43,7 @@ class GuestBackups:
         self._holds = holds
 
     def place(self, options: BackupOptions) -> dict[str, str]:
-        """Returns the variables that tell a hook script where the backups go. Raises ``KvorumError``."""
+        """Returns ``STOREID`` and ``DUMPDIR`` for the hook script's environment. Raises ``KvorumError``."""
         return {"STOREID": options.storage, "DUMPDIR": directory_of(self._storages, options)}
 
     async def target(self, vmid: int, options: BackupOptions) -> Target:
@@ -165,7 +165,7 @@ class GuestBackups:
         await hold.has_to_start(False)
 
     def _content(self, point: PointInTime) -> tuple[dict[str, str], list[PackedDisk]]:
-        """Returns the configuration files and the disks of a backup."""
+        """Returns the configuration files (name to text) and the disks that go into a backup."""
         firewall = self._manager.store.read(f"firewall/{point.vmid}.fw")
         devices = {key: f"drive-{key}{'-backup' if key == 'tpmstate0' else ''}" for key in point.disks}
         configs = {CONFIG: self._text(point.config, devices)}

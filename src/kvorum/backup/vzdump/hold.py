@@ -1,7 +1,8 @@
 """Locks guests during their backups, and cleans up after an interrupted one.
 
-The guest has the lock ``backup``. The lock, the unfinished file, and whether the guest was shut down are
-recorded first, so that all of them are cleaned up even if the daemon dies.
+During its backup, a guest has the lock ``backup``. A record on disk names the guest and the unfinished file,
+and says whether the guest was shut down. The record is written before each of these steps, so that they can
+be undone even if the daemon dies.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     file: str
     """The path of the archive until it is complete; empty if the backup is not a file."""
     storage: str = ""
-    """The storage with the file, or an empty text if there is none."""
+    """The storage that the backup goes to; empty for a backup to ``dumpdir``."""
     start: bool = False
     """Whether the guest was shut down for the backup, and has to be started again."""
 
@@ -50,7 +51,7 @@ class Hold:
 
 
 class Holds:
-    """Locks guests for their backups, and undoes the locks and other leftovers afterwards."""
+    """Locks guests for their backups. Afterwards, unlocks and restarts them, and removes partial files."""
 
     def __init__(self, manager: GuestManager, storages: Storages, directory: Path) -> None:
         self._manager = manager
@@ -82,7 +83,7 @@ class Holds:
         return any(record.vmid == vmid for record in self._intents.under_way)
 
     async def finish(self) -> None:
-        """Clean up what an earlier daemon or a failure has left."""
+        """Clean up after backups that a crash of the daemon interrupted, or whose clean-up failed."""
         await self._intents.finish(self._finish)
 
     async def _end(self, intent: Intent[Record]) -> None:

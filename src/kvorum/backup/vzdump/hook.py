@@ -1,8 +1,8 @@
 """Runs an administrator's script during backups, as root: ``SCRIPT PHASE [MODE VMID]``.
 
-Phases of the job: ``job-init``, ``job-start``, ``job-end`` or ``job-abort``. Phases of each guest:
-``backup-start``, ``pre-stop``, ``pre-restart``, ``post-restart``, ``backup-end`` or ``backup-abort``,
-``log-end``. The script's output is written to the log.
+The phases of a job are ``job-init``, ``job-start``, and ``job-end`` or ``job-abort``. The phases of each
+guest are ``backup-start``, ``pre-stop``, ``pre-restart``, ``post-restart``, ``backup-end`` or
+``backup-abort``, and ``log-end``. The script's output is written to the log.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ DEADLINE_S = 3600.0
 
 
 class HookScript:
-    """The script of a job. Without a script, it does nothing."""
+    """Runs the hook script of a backup job. If the job has no script, ``run`` does nothing."""
 
     def __init__(self, path: str, say: Callable[[str], None], environment: Mapping[str, str]) -> None:
         self._path = path
@@ -24,7 +24,10 @@ class HookScript:
         self._environment = environment
 
     async def run(self, *words: str, **more: str) -> None:
-        """Run the script. ``more`` has more environment variables. Raises ``BackupError`` if it fails."""
+        """Run the script with ``words`` as its arguments and ``more`` as extra environment variables.
+
+        Raises ``BackupError`` if the script fails.
+        """
         if not self._path:
             return
         try:

@@ -26,17 +26,17 @@ LOG_DEADLINE_S = 10.0
 
 
 NOTED = Recipients()
-"""The default recipients: the notification matchers choose them."""
+"""The default recipients: no ``mailto``, so the notification matchers decide who is notified."""
 
 
 @dataclass(frozen=True, slots=True)
 class BackupJob:
-    """The guests to back up, and the options."""
+    """One run of ``vzdump``: the guests to back up, and the options."""
 
     vmids: Sequence[int]
     options: BackupOptions
     told: str
-    """The given options, for the log."""
+    """The options that the caller gave, formatted as command-line arguments for the log."""
     recipients: Recipients = NOTED
 
 
@@ -116,7 +116,7 @@ class BackupJobs:
             self._turn.release()
 
     async def _one(self, vmid: int, options: BackupOptions, task_log: TaskLog, who: str) -> Result:
-        """Back up one guest. Errors are in the log."""
+        """Back up one guest. A ``KvorumError`` is logged and gives a failed ``Result`` instead of raising."""
         log, began, target = InfoLog(task_log), time.monotonic(), None
         name, at, well = "", time.time(), False
         log.line(f"Starting Backup of VM {vmid} (qemu)")

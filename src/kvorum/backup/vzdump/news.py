@@ -20,7 +20,7 @@ log = logging.getLogger(__name__)
 
 
 class BackupNews:
-    """Reports the results of this node's backups. An error here does not fail a backup."""
+    """Records and announces the results of this node's backups. An error in doing so fails no backup."""
 
     def __init__(self, store: Store, notifier: Notifier, defaults: DefaultsFile) -> None:
         self._store = store
@@ -28,7 +28,7 @@ class BackupNews:
         self._defaults = defaults
 
     async def saved(self, vmid: int, began: float) -> None:
-        """Record a good backup that began at this time, in Unix seconds."""
+        """Record a guest's successful backup in backup-state.json. ``began`` is its start in Unix seconds."""
 
         def plan() -> tuple[Sequence[Operation], Sequence[Expect], None]:
             file = self._store.read(FILE)
@@ -42,7 +42,7 @@ class BackupNews:
             log.warning("can't record the backup of VM %d in '%s': %s", vmid, FILE, error)
 
     async def not_started(self, job: Section, why: str) -> None:
-        """Notify the recipients of a backup job that it could not start."""
+        """Send a backup job's recipients a notification that the job could not start."""
         try:
             defaults = await asyncio.to_thread(self._defaults.read)
         except KvorumError:  # this may be why the job could not start

@@ -24,9 +24,9 @@ class Result:
     lines: Sequence[str]
     """The guest's part of the log."""
     file: str = ""
-    """The path of the backup, or an empty text if it failed."""
+    """The backup's path (for restic, its volume id); empty if the backup failed."""
     size: int = 0
-    """In bytes."""
+    """The number of bytes that the backup added to its storage."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +40,7 @@ class Recipients:
 
     @classmethod
     def of(cls, merged: Mapping[str, object]) -> Recipients:
-        """Returns the recipients from the names and values of vzdump.conf."""
+        """Builds the recipients from a job's options, which are named as in vzdump.conf."""
         mailto = str(merged.get("mailto") or "").replace(";", ",").replace(",", " ").split()
         only_failures = merged.get("mailnotification") == "failure"
         mode = str(merged.get("notification-mode") or "auto")
@@ -56,7 +56,7 @@ class Recipients:
 
 
 def event(results: Sequence[Result], command: str, hostname: str, job_id: str, error: str = "") -> Event:
-    """Returns the event for a job that has ended. ``error`` is the error of the job itself."""
+    """Returns the notification for a job that has ended. ``error`` is set if the job as a whole failed."""
     failed = bool(error) or any(not each.file for each in results)
     most = max(20, MOST_LINES // max(1, len(results)))
     logs = "\n\n".join(
@@ -101,7 +101,7 @@ def _table(results: Sequence[Result]) -> str:
 
 
 def _shortened(lines: Sequence[str], most: int) -> list[str]:
-    """Returns the beginning and the end of a long log."""
+    """Shortens a log to ``most`` lines by replacing its middle with a note on the omitted lines."""
     if len(lines) <= most:
         return list(lines)
     left_out = len(lines) - most

@@ -23,7 +23,7 @@ class BackupOptions:
 
     mode: Mode
     storage: str
-    """Empty if the files are written to ``dumpdir``."""
+    """The storage for the backups; empty if they are written to ``dumpdir``."""
     dumpdir: str
     compress: Compress
     threads: int
@@ -39,7 +39,10 @@ class BackupOptions:
 
     @classmethod
     def of(cls, merged: Mapping[str, object], processors: int) -> BackupOptions:
-        """Returns the job's options from the names and values of vzdump.conf. Raises ``KvorumError``."""
+        """Builds the job's options from a mapping with the option names of vzdump.conf.
+
+        Raises ``KvorumError`` for an invalid value.
+        """
         _check_defaults(merged)
         dumpdir = str(merged.get("dumpdir") or "")
         storage = "" if dumpdir else str(merged["storage"])
@@ -81,7 +84,10 @@ def notes(template: str, values: Mapping[str, str]) -> str:
 
 
 def _check_defaults(merged: Mapping[str, object]) -> None:
-    """Raise ``KvorumError`` for values that the API refuses, so that only vzdump.conf can have them."""
+    """Raise ``KvorumError`` for an invalid ``compress``, ``mode`` or ``ionice``.
+
+    The API has already validated its parameters, so such a value can only come from vzdump.conf.
+    """
     if (compress := str(merged["compress"])) not in _SUFFIXES:
         raise KvorumError(f"/etc/vzdump.conf: compress: '{compress}' is unknown; use {', '.join(_SUFFIXES)}")
     if (mode := merged["mode"]) not in get_args(Mode):

@@ -14,7 +14,10 @@ SAY_EVERY_S = 10.0
 
 
 class InfoLog:
-    """A task's log with a level before each line. It also keeps the lines for the guest's own log file."""
+    """Wraps a task's log, and prefixes each line with a level such as ``INFO:``.
+
+    ``kept`` collects the lines for the log file that is stored beside the guest's backup.
+    """
 
     def __init__(self, log: TaskLog) -> None:
         self._log = log
@@ -61,7 +64,7 @@ class ProgressLines:
         self._began = self._last = self.clock()
 
     def said(self, progress: Progress | Notice) -> None:
-        """Process a report of the worker."""
+        """Handle a report of the worker: log a notice, or update the progress and log it at intervals."""
         if isinstance(progress, Notice):
             self.log.line(progress.text)
             return

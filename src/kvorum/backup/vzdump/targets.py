@@ -32,17 +32,17 @@ class Target(ABC):
     unfinished: str = ""
     """The file to remove after an interruption."""
     tracker: str = ""
-    """The name of the dirty bitmaps, if the target needs only what has changed."""
+    """The prefix of the dirty bitmaps' names if the target is incremental, else empty."""
     base: str = ""
     """The id of the last backup's point in time, if the target is incremental."""
 
     @abstractmethod
     def job(self, point: str, configs: dict[str, str], disks: list[Disk]) -> Pack | Save:
-        """Returns the worker's job for a point in time."""
+        """Returns the job with which the worker writes these configurations and disks to this target."""
 
     @abstractmethod
     async def complete(self, point: str, packed: Packed, notes: str) -> None:
-        """Add notes and protection to what the worker has written. Raises ``KvorumError``."""
+        """Finish the written backup, and set its notes and protection. Raises ``KvorumError``."""
 
     async def failed(self, error: KvorumError, log: TaskLog) -> None:  # noqa: B027  # ``unfinished`` may do
         """Clean up after the worker has failed."""
@@ -116,7 +116,7 @@ async def target_of(storages: Storages, vmid: int, options: BackupOptions) -> Ta
 
 
 def directory_of(storages: Storages, options: BackupOptions) -> str:
-    """Returns the directory of a job's files, or an empty text for a repository. Raises ``StorageError``."""
+    """Returns the directory that a job writes to; empty for a restic storage. Raises ``StorageError``."""
     if not options.storage:
         return options.dumpdir
     kind = backup_storage(storages, options.storage)
@@ -124,7 +124,7 @@ def directory_of(storages: Storages, options: BackupOptions) -> str:
 
 
 def backup_storage(storages: Storages, name: str) -> StorageKind:
-    """Returns a storage for backups. Raises ``StorageError`` if it does not exist or does not allow them."""
+    """Returns the storage ``name``. Raises ``StorageError`` if it is unusable or does not allow backups."""
     kind = storages.get(name)
     if "backup" not in kind.entry.content:
         raise StorageError(

@@ -2,7 +2,8 @@
 
 I/O priorities are not enough: the guest's own QEMU reads the disks for the backup, and most I/O schedulers
 ignore priorities. So the guest's write rate is measured while the worker runs and while the worker is paused,
-and the pauses get as long as the guest needs. ``Throttle`` decides, and is pure.
+and the more the backup slows the guest down, the longer the pauses get. ``Throttle`` calculates the pauses,
+and does no I/O.
 """
 
 from __future__ import annotations
@@ -19,22 +20,29 @@ from kvorum.guests.point_in_time import PointInTime
 from kvorum.guests.qemu.qmp import Monitor
 
 WORK_S = 0.2
-"""The worker runs this long between two decisions."""
+"""How long the worker runs before the throttle decides again whether to pause it."""
 BUSY = 0.2
-"""A guest is busy if its writes take this fraction of the time. Otherwise it has time to catch up."""
+"""A guest counts as busy if it spends at least this fraction of the time on writes and flushes.
+
+A less busy guest has idle time in which to catch up, so the backup is not paused for it.
+"""
 ALLOWED_LOSS = 0.05
 LONGEST_PAUSE_S = 14 * WORK_S
 PROBE_EVERY = 25
-"""If the backup does not slow down a busy guest, this is checked again after this many decisions."""
+"""After this many periods without a pause, the worker is paused to measure a busy guest's speed again."""
 MOST_PAUSED_S = 1800.0
 MOST_SCRATCH_BYTES = 1 << 30
-"""Beyond this limit or ``MOST_PAUSED_S``, finishing the backup matters more than the guest's speed."""
+"""The size of the copy-before-write scratch data at which pausing stops.
+
+Pausing also stops after ``MOST_PAUSED_S`` in total. From then on, finishing the backup matters more than the
+guest's speed.
+"""
 _MEMORY = 0.8
 """The weight of earlier measurements against the newest one."""
 
 
 class Writes(NamedTuple):
-    """Sums up a guest's writes in a period."""
+    """A guest's writes in a period: the period's length, the bytes written, and the time spent writing."""
 
     seconds: float
     size: int
@@ -50,7 +58,10 @@ class Throttle:
         self._unprobed = PROBE_EVERY
 
     def pause_s(self, beside: Writes, scratch_bytes: int) -> float:
-        """Returns the next pause in seconds, or 0. ``beside`` has the guest's writes while the worker ran."""
+        """Returns how many seconds to pause the worker now, or 0 for no pause.
+
+        ``beside`` describes the guest's writes during the period in which the worker just ran.
+        """
         is_urgent = self.paused_s >= MOST_PAUSED_S or scratch_bytes >= MOST_SCRATCH_BYTES
         if is_urgent or beside.busy_s < BUSY * beside.seconds:
             return 0.0
@@ -61,7 +72,7 @@ class Throttle:
         return WORK_S if self._unprobed >= PROBE_EVERY else 0.0
 
     def paused(self, beside: Writes, alone: Writes) -> None:
-        """Record what the guest has written before a pause and during it."""
+        """Record the guest's writes while the worker ran (``beside``) and while it was paused (``alone``)."""
         self.paused_s += alone.seconds
         self._beside = _MEMORY * self._beside + beside.size / beside.seconds
         self._alone = _MEMORY * self._alone + alone.size / alone.seconds

@@ -33,7 +33,7 @@ def look(path: str) -> Content:
 
 
 def extract(job: Extract, path: str, say: Say) -> Extracted:
-    """Write an archive's disks."""
+    """Restore an archive's disks to the job's new disks."""
     with opened(path) as archive, new_disks(job) as clients:
         devices = archive.header.devices
         targets = {each.number: clients[each.name] for each in devices if each.name in clients}
@@ -49,7 +49,10 @@ def extract(job: Extract, path: str, say: Say) -> Extracted:
 
 @contextlib.contextmanager
 def new_disks(job: Extract) -> Iterator[dict[str, NewDisk]]:
-    """Open the disks to restore, by their names in the archive. They are durable when the context ends."""
+    """Open the job's target disks, and yield them keyed by their device names in the archive.
+
+    The disks are flushed when the context ends without an error.
+    """
     with contextlib.ExitStack() as stack:
         disks = {disk.device: stack.enter_context(contextlib.closing(NewDisk(disk))) for disk in job.disks}
         yield disks
@@ -58,7 +61,7 @@ def new_disks(job: Extract) -> Iterator[dict[str, NewDisk]]:
 
 
 class NewDisk:
-    """A new disk. Raises ``NbdError``."""
+    """Writes to the target disk of a restore, directly or over NBD. Its methods raise ``NbdError``."""
 
     def __init__(self, disk: Disk | RawDisk) -> None:
         self._writer: RawWriter | NbdClient
@@ -74,7 +77,7 @@ class NewDisk:
             raise NbdError(f"the disk '{path}' can't be opened: {error.strerror}", path) from error
 
     def write(self, offset: int, data: memoryview) -> None:
-        """Write a range. An error may only be reported by ``flush``."""
+        """Write data at an offset. A write error may not be raised until ``flush`` is called."""
         self._writer.write_behind(offset, data)
         self._writeback.add(len(data))
 
@@ -90,7 +93,7 @@ class NewDisk:
 
 @contextlib.contextmanager
 def opened(path: str) -> Iterator[ArchiveReader]:
-    """Open an archive for reading. Errors begin with its path."""
+    """Open an archive for reading. The messages of its errors include the archive's path."""
     with named_errors(path), Path(path).open("rb") as file, unpacked(file) as stream:
         yield ArchiveReader(stream)
 
@@ -128,7 +131,10 @@ class Pace:
         self._reused += reused
 
     def step(self, size: int, zero: int) -> None:
-        """Record ``size`` more bytes. The ``zero`` bytes among them don't count for the rate."""
+        """Count ``size`` processed bytes, and sleep if the rate limit is exceeded.
+
+        ``zero`` of these bytes are zeros, which don't count towards the limit.
+        """
         self._done, self.zero, self._data = self._done + size, self.zero + zero, self._data + size - zero
         now = time.monotonic()
         if self._rate and (ahead := self._data / self._rate - (now - self._began)) > 0:

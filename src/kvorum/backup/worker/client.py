@@ -48,7 +48,7 @@ R = TypeVar("R", Content, Extracted, Packed, Serving)
 
 
 async def look(archive: Archive) -> Content:
-    """Return an archive's content. Raises ``BackupError``, also if its storage does not answer."""
+    """Read a backup's configuration files and disk sizes. Raises ``BackupError``, also on a timeout."""
     try:
         async with asyncio.timeout(LOOK_DEADLINE_S):
             return await _run(Inspect(archive=archive), Content, lambda progress: None)
@@ -59,7 +59,7 @@ async def look(archive: Archive) -> Content:
 
 
 async def extract(job: Extract, said: OnReport) -> Extracted:
-    """Write an archive's disks. Raises ``BackupError``."""
+    """Have a worker restore an archive's disks to the job's new disks. Raises ``BackupError``."""
     return await _run(job, Extracted, said)
 
 
@@ -87,7 +87,7 @@ async def _run(job: Job, wanted: type[R], said: OnReport) -> R:
 
 
 async def _ask(process: asyncio.subprocess.Process, job: Job, wanted: type[R], said: OnReport) -> R:
-    """Give a worker its job, and return the report that was wanted. Raises ``BackupError``."""
+    """Send a job to a worker, and return its first report of type ``wanted``. Raises ``BackupError``."""
     assert process.stdin is not None and process.stdout is not None
     process.stdin.write(msgspec.json.encode(job) + b"\n")
     while line := await process.stdout.readline():
@@ -129,9 +129,10 @@ async def _worker(job: Job) -> AsyncIterator[asyncio.subprocess.Process]:
 
 
 def _isolation(job: Job) -> tuple[str, ...]:
-    """Returns the command that gives a worker for restic its own mount namespace.
+    """Returns the command prefix that runs a restic job in its own mount namespace; empty for other jobs.
 
-    No other process sees the guest's data there, and the mounts vanish no matter how the worker ends.
+    No process outside the namespace sees the mounted guest data, and the mounts vanish however the worker
+    ends.
     """
     if not isinstance(job, Save) and isinstance(job.archive, str):
         return ()

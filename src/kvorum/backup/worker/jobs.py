@@ -21,9 +21,9 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True, tag="nbd"):
     socket: str
     export: str
     image: str = ""
-    """The path of the image that the server writes. Only for ``Extract``."""
+    """The path of the image file behind the NBD export. Only ``Extract`` uses it."""
     bitmap: str = ""
-    """The NBD context that tells what has changed since the base. Only for ``Save``."""
+    """The NBD metadata context of the dirty bitmap, if there is one. Only ``Save`` uses it."""
     by_blocks: bool = False
 
     def open(self, context: str = ALLOCATION) -> NbdClient:
@@ -39,13 +39,16 @@ class RawDisk(msgspec.Struct, frozen=True, kw_only=True, tag="raw"):
 
 
 class Inspect(msgspec.Struct, frozen=True, kw_only=True, tag="look"):
-    """Return an archive's content."""
+    """The job of reading a backup's configuration files and disk sizes. The result is ``Content``."""
 
     archive: Archive
 
 
 class Extract(msgspec.Struct, frozen=True, kw_only=True, tag="extract"):
-    """Write an archive's disks to new disks that read as zeros. Those not in ``disks`` are skipped."""
+    """The job of restoring an archive's disks to new disks, which must read as zeros.
+
+    Disks of the archive that are not in ``disks`` are skipped.
+    """
 
     archive: Archive
     disks: list[Disk | RawDisk]
@@ -87,14 +90,14 @@ class Save(_Writing, frozen=True, kw_only=True, tag="save"):
     volume: str
     tags: list[str]
     base: str = ""
-    """The restic snapshot since which the disks' dirty bitmaps track changes."""
+    """The id of the last backup's restic snapshot. The dirty bitmaps show the changes since that backup."""
 
 
 Job = Inspect | Extract | Serve | Pack | Save
 
 
 class Content(msgspec.Struct, frozen=True, kw_only=True, tag="content"):
-    """An archive's content."""
+    """The result of ``Inspect``: a backup's configuration files, disk sizes and creation time."""
 
     configs: dict[str, str]
     devices: dict[str, int]
@@ -105,14 +108,14 @@ class Content(msgspec.Struct, frozen=True, kw_only=True, tag="content"):
 
 
 class Progress(msgspec.Struct, frozen=True, kw_only=True, tag="progress"):
-    """The progress in bytes of the disks."""
+    """A progress report: ``done`` of ``total`` bytes of disk data have been processed."""
 
     done: int
     total: int
     zero: int = 0
-    """The bytes that are zero."""
+    """How many of the processed bytes are zeros."""
     reused: int = 0
-    """The bytes that were not read, because the last backup has them."""
+    """How many bytes were skipped because they are unchanged since the last backup."""
 
 
 class Notice(msgspec.Struct, frozen=True, kw_only=True, tag="notice"):
@@ -122,25 +125,25 @@ class Notice(msgspec.Struct, frozen=True, kw_only=True, tag="notice"):
 
 
 class Extracted(msgspec.Struct, frozen=True, kw_only=True, tag="extracted"):
-    """The disks were written."""
+    """The result of ``Extract``: all disks were restored."""
 
     total: int
     zero: int
     missing: dict[str, int]
-    """The number of bytes of each disk that the archive lacks. They are zero on the new disk."""
+    """Maps each incomplete disk to the number of bytes that the archive lacks. These become zeros."""
 
 
 class Serving(msgspec.Struct, frozen=True, kw_only=True, tag="serving"):
-    """The archive's disks are served now."""
+    """The report that the NBD server of a ``Serve`` job accepts connections."""
 
 
 class Packed(msgspec.Struct, frozen=True, kw_only=True, tag="packed"):
-    """The archive is complete, and was read back."""
+    """The result of ``Pack`` or ``Save``: the backup was written and read back."""
 
     total: int
     zero: int
     file_bytes: int
-    """The size of the file, or what was added to the repository."""
+    """The size of the archive file, or the number of bytes that were added to the restic repository."""
     reused: int = 0
 
 

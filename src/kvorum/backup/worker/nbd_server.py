@@ -40,15 +40,15 @@ class ReadOnlyDisk(ABC):
 
     @abstractmethod
     def ranges(self, offset: int, length: int) -> Iterable[tuple[int, bool]]:
-        """Return the parts of a range in order: the length of each, and whether it has data."""
+        """Split a range into consecutive parts, each as (length, whether it has data rather than zeros)."""
 
 
 class _Refused(Exception):
-    """The client does not speak NBD, or has ended."""
+    """The client has violated the NBD protocol, or has disconnected."""
 
 
 def serve(server: socket.socket, disks: Mapping[str, ReadOnlyDisk]) -> None:
-    """Accept connections for ever. The disks' names are those of the exports."""
+    """Accept connections forever. The keys of ``disks`` are the export names."""
     while True:
         connection, _ = server.accept()
         threading.Thread(target=_serve_one, args=(connection, disks), daemon=True).start()

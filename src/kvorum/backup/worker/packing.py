@@ -101,8 +101,8 @@ def _write_disk(number: int, client: NbdClient, extents: ExtentWriter, parts: Pa
 def _clusters(client: NbdClient) -> Iterator[bytes | None]:
     """Yield every cluster of a disk in order, or ``None`` where the disk reports that it has no data.
 
-    Each part is released as soon as it has been read, and empty parts at once. The guest can then overwrite
-    them without a copy-before-write.
+    QEMU is told to forget the empty ranges at once, and each other range after it was read. The guest can
+    then overwrite them without a copy-before-write.
     """
     at = 0
     for first, end in _parts_with_data(client):
@@ -116,7 +116,10 @@ def _clusters(client: NbdClient) -> Iterator[bytes | None]:
 
 
 def _parts_with_data(client: NbdClient) -> list[tuple[int, int]]:
-    """Return where data begins and ends, in whole clusters. Everything else is empty."""
+    """Return the (start, end) offsets of the ranges with data, rounded outwards to whole clusters.
+
+    Also tells QEMU to forget the empty ranges between them.
+    """
     parts: list[tuple[int, int]] = []
     for extent in client.extents():
         if not extent.data:

@@ -32,7 +32,8 @@ def yield_to_guests(ionice: int) -> None:
         else:
             psutil.Process().ionice(psutil.IOPRIO_CLASS_BE, ionice)
     with contextlib.suppress(OSError):
-        # Without systemd's scopes, sessions share the processors equally, and nice counts only within one.
+        # Outside a systemd scope, Linux shares the CPU equally between sessions (autogroups), and a nice
+        # value counts only within its session. So lower the priority of the session too.
         _SESSION.write_text(str(NICE))
     _shorten_slices()
 

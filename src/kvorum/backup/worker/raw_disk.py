@@ -8,7 +8,7 @@ from kvorum.guests.nbd import NbdError
 
 
 class RawWriter:
-    """An open disk. It raises ``NbdError``, like a disk that is served over NBD."""
+    """Writes to a raw file or block device. Errors are raised as ``NbdError``, as for NBD disks."""
 
     def __init__(self, path: str) -> None:
         self._path = path

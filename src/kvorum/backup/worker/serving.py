@@ -25,7 +25,10 @@ class ArchivedDisk(nbd_server.ReadOnlyDisk):
         return self._archive.read(self._number, offset, length)
 
     def ranges(self, offset: int, length: int) -> Iterator[Range]:
-        """Return the ranges of at most ``WINDOW_BYTES``. A client asks for the rest when it needs it."""
+        """Split at most the first ``WINDOW_BYTES`` of a range into parts with data and parts of zeros.
+
+        NBD allows a short answer: the client asks again for the rest.
+        """
         return self._archive.ranges(self._number, offset, min(length, WINDOW_BYTES))
 
 

@@ -1,4 +1,4 @@
-"""Starts to write a file's data to its disk while more data follows.
+"""Makes the kernel write a file's cached data to disk early, while the file is still being written.
 
 By default, Linux keeps written data in memory for up to 30 seconds. At the end, a sync would then have to
 write most of a file at once. That takes longer, and slows down the guests on the same disk.
@@ -12,7 +12,7 @@ STEP_BYTES = 32 << 20
 
 
 class Writeback:
-    """A file or a block device that is being written, by this process or by another one."""
+    """Starts the writeback of a file or block device after every ``STEP_BYTES``, whichever process writes."""
 
     def __init__(self, path: str) -> None:
         """Open the file. Raises ``OSError``."""
@@ -24,7 +24,7 @@ class Writeback:
         self._waiting += size
         if self._waiting >= STEP_BYTES:
             self._waiting = 0
-            # Linux starts to write the changed pages, and removes those from memory that are written already.
+            # Linux starts to write back the dirty pages, and drops the clean ones from the page cache.
             os.posix_fadvise(self._file, 0, 0, os.POSIX_FADV_DONTNEED)
 
     def close(self) -> None:
