@@ -1,4 +1,4 @@
-"""Declares API methods, and derives everything else from the declarations."""
+"""Declares API methods, and derives routing, validation, permission checks and OpenAPI from them."""
 
 from kvorum.interface.caller import NOBODY, Auditor, Caller, TaskStarter
 from kvorum.interface.declare import (

@@ -1,4 +1,4 @@
-"""Handles one call of a method for a known caller: authorise, decode, call, and start its task.
+"""Runs one API call: checks permissions, decodes parameters, calls the method, and starts its task.
 
 The methods are in the folder ``methods`` of each package. ``tasks.runner`` runs the tasks.
 """
@@ -19,7 +19,7 @@ from kvorum.interface.router import Listing, Match, Route
 from kvorum.store import Store
 
 NOBODY = Identity(user="nobody@none")
-"""The caller of a method that needs no login, if nobody is logged in. It has no rights."""
+"""The identity of an anonymous caller, for methods that need no login. It has no privileges."""
 
 
 class TaskStarter(Protocol):
@@ -42,7 +42,7 @@ class Auditor(Protocol):
         status: int,
         outcome: str,
     ) -> None:
-        """Record a requested change. ``outcome`` is the UPID of its task, or the error's sentence."""
+        """Record a requested change. ``outcome`` is the UPID of its task, or the error message."""
         ...
 
 
@@ -64,7 +64,7 @@ class Caller:
         self._auditor = auditor
 
     def authorise(self, match: Match, identity: Identity | None, given: Pairs) -> None:
-        """Check the method's requirement. Call this before anything else is done or forwarded.
+        """Check that the caller may call the method. Do this before handling or forwarding the request.
 
         Raises ``AuthenticationError`` or ``PermissionDenied``.
         """
@@ -90,8 +90,9 @@ class Caller:
     ) -> object:
         """Call the method for a caller that ``authorise`` has accepted. For a task, return its UPID.
 
-        The requirement is checked again with the decoded values, so that two spellings of one name can't give
-        different rights. Raises ``ParameterError``, ``PermissionDenied`` and whatever the method raises.
+        The permission is checked again with the decoded parameters, so that it applies to the values that the
+        method really gets, however the client spelled them. Raises ``ParameterError``, ``PermissionDenied``
+        and whatever the method raises.
         """
         try:
             result = await self._call(match, identity, given, upload)
@@ -158,7 +159,10 @@ def _for_root(parameters: type[Parameters]) -> tuple[str, ...]:
 
 
 def _values(path: Mapping[str, str], given: Pairs) -> Mapping[str, str]:
-    """Returns the values for a permission's path. Those in the URL's path have priority."""
+    """Returns the values for the variables of a permission path, such as ``vmid`` in ``/vms/{vmid}``.
+
+    A value in the URL's path overrides a query or body parameter of the same name.
+    """
     return {**dict(given), **path} if given else path
 
 

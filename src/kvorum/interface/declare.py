@@ -11,8 +11,9 @@
 
 REST, ``pvesh``, the commands, OpenAPI and the documentation are derived from this.
 
-A method that takes long is declared with ``task=True`` and returns ``Work``. It checks everything first, so
-that the caller gets the errors. The work then runs as a task, and the caller gets the task's UPID.
+A long-running method is declared with ``task=True`` and returns ``Work``. The method does all its checks
+before it returns, so that errors reach the caller directly. The work then runs as a task, and the caller gets
+the task's id (UPID).
 """
 
 from __future__ import annotations
@@ -49,7 +50,7 @@ class Parameters(BaseModel):
 
 
 class NoParameters(Parameters):
-    """For methods without parameters."""
+    """The parameter model of a method that takes no parameters."""
 
 
 def _boolean(value: object) -> object:
@@ -64,7 +65,7 @@ Vmid = Annotated[
 ]
 StorageName = Annotated[str, AfterValidator(ids.storage_name), Form(ids.STORAGE)]
 Boolean = Annotated[bool, BeforeValidator(_boolean)]
-"""1/0, on/off, yes/no, true/false on input; 1/0 on output."""
+"""A boolean parameter. It accepts 1/0, on/off, yes/no and true/false, and is output as 1 or 0."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +83,7 @@ class Where(enum.Enum):
     ANY = "any"
     """Any node can answer from its copy of the store."""
     NODE = "node"
-    """The node in the path. Other nodes forward the request to it."""
+    """Only the node named in the request's path can answer. Other nodes forward the request to it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +98,7 @@ class Identity:
 
     @property
     def is_local_root(self) -> bool:
-        """Whether root calls with a command on this node, and not over the network."""
+        """Whether the caller is root using a command on this node, rather than the API over the network."""
         return self.user == "root@pam" and (self.token, self.node, self.address) == (None, None, LOCAL)
 
     @property
@@ -106,7 +107,7 @@ class Identity:
         return f"{self.user}!{self.token}" if self.token else self.user
 
     def owns(self, name: str) -> bool:
-        """Returns whether a task of ``name`` is the caller's. A user also owns the tasks of its tokens."""
+        """Returns whether the caller owns a task started by ``name``. A user owns its tokens' tasks too."""
         return self.name in (name, name.partition("!")[0])
 
 
@@ -114,13 +115,13 @@ class Authority(Protocol):
     """Decides what a caller may do. The package ``access`` implements it."""
 
     def allowed(self, identity: Identity, path: str, privilege: str) -> bool:
-        """Returns whether the caller has the privilege on the path, by its ACLs and their propagation."""
+        """Returns whether the ACLs give the caller the privilege on the path, directly or by inheritance."""
         ...
 
     def rights(self, identity: Identity) -> Callable[[str, str], bool]:
-        """Returns ``allowed`` for one caller, for a method that checks thousands of paths at once.
+        """Returns a function ``(path, privilege) -> bool`` that checks many paths quickly for one caller.
 
-        The result reflects the current permissions. Use it for one answer only, and don't keep it.
+        The function reflects the permissions at the time of this call. Use it for one request only.
         """
         ...
 
@@ -153,7 +154,7 @@ class Services:
 
 
 class Upload(Protocol):
-    """A file that a client uploads, while it arrives."""
+    """A file that a client is uploading. Its content is streamed as it arrives."""
 
     def chunks(self) -> AsyncIterator[bytes]:
         """Yields the content of the file once, in pieces of at most 64 KiB.
@@ -176,13 +177,15 @@ class WebSocket(Protocol):
 
 
 Conversation = Callable[[WebSocket], Awaitable[None]]
-"""The function that a method with ``websocket=True`` returns after its checks. The socket closes when the
-function ends."""
+"""The result of a method with ``websocket=True``: a function that talks to the client over the socket.
+
+The method does its checks before it returns the function. The socket closes when the function ends.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """The arguments of a method besides its parameters."""
+    """The context of a method call: the store, the daemon's services, and the caller's identity."""
 
     store: Store
     services: Services
@@ -200,7 +203,7 @@ class Context:
         return self.authority.allowed(self.identity, path, privilege)
 
     def rights(self) -> Callable[[str, str], bool]:
-        """Returns ``allowed`` for this caller, to check thousands of paths in one answer."""
+        """Returns a function like ``allowed``, for checking thousands of paths within one request."""
         return self.authority.rights(self.identity)
 
 
@@ -222,7 +225,7 @@ class TaskLog(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Work:
-    """The work of a task, after all checks. ``type`` and ``id`` become part of its UPID.
+    """The work that a method returns to be run as a task. ``type`` and ``id`` become part of the UPID.
 
     ``run`` may be cancelled at any await, when the user stops the task. It must then clean up.
     """
@@ -236,7 +239,7 @@ class Work:
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """A method as a command: ``Command("qm start", "vmid")`` is ``qm start <vmid> [--options]``.
+    """Exposes a method as a command: ``Command("qm start", "vmid")`` gives ``qm start <vmid> [--options]``.
 
     ``arguments`` are the positional parameters, in order. The last one takes all remaining words if its name
     ends in ``...``. ``output`` is the function of ``cli`` that prints the result; by default, that is a
@@ -280,7 +283,7 @@ class Method:
     permission: Requirement
     where: Where
     protected: bool
-    """Whether pvedaemon (root) handles it. Otherwise, the daemon that got the request does."""
+    """Whether the method must run in pvedaemon, as root. If not, the receiving daemon runs it."""
     task: bool
     allow_token: bool
     summary: str
@@ -289,8 +292,7 @@ class Method:
     """Whether the method takes a file. The body is then ``multipart/form-data`` with the fields first, and is
     streamed."""
     remembered: bool = False
-    """Whether the node that got the request answers from its own records while the node in
-    the path is offline."""
+    """Whether the receiving node answers from its own records while the node in the path is offline."""
     websocket: bool = False
     """Whether the method answers with a websocket. It then returns a ``Conversation``."""
 
@@ -312,10 +314,10 @@ def method(
     remembered: bool = False,
     websocket: bool = False,
 ) -> Callable[[Callable[[Context, Any], Awaitable[Any]]], Callable[[Context, Any], Awaitable[Any]]]:
-    """Declare a method, with a function that takes ``(ctx: Context, p: SomeParameters)``.
+    """Return a decorator that declares a function ``(ctx: Context, p: SomeParameters)`` as an API method.
 
-    The first paragraph of its docstring becomes the method's description. Each verb and path can only be
-    declared once.
+    The first paragraph of the function's docstring becomes the method's description. Each combination of verb
+    and path can be declared only once.
     """
 
     def register(

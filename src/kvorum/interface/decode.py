@@ -1,8 +1,8 @@
 """Converts what a client sent into the parameters of a method.
 
-Query, form and JSON body first become the same sequence of (name, text) pairs, so a value has the same
-meaning in all of them. A parameter in the path may be repeated with the same value. Every wrong parameter is
-reported with a sentence.
+A query string, a form and a JSON body are all first converted to a sequence of (name, text) pairs, so a value
+means the same in each of them. A path parameter may be repeated in the query or body, with the same value.
+Each invalid parameter gets its own error message.
 """
 
 from __future__ import annotations
@@ -23,8 +23,10 @@ from kvorum.interface.declare import Parameters
 Pairs: TypeAlias = Sequence[tuple[str, str]]
 
 _SELECTIONS = frozenset({"vmid", "vms"})
-"""The parameters that select the guests a method acts on. An empty value must not count as omitted, which
-would select all guests."""
+"""The parameters that select the guests a method acts on.
+
+For these, an empty value must not count as omitted, because omitting them selects all guests.
+"""
 MAX_PARAMETERS = 4096
 """The maximum number of parameters in a request, which is more than any method has. A longer list is refused
 before it is processed."""
@@ -44,9 +46,10 @@ def read_form(text: str) -> Pairs:
 
 
 def read_json(body: bytes) -> Pairs:
-    """Convert a JSON object to pairs. Arrays repeat their name, booleans are 1 and 0, ``null`` is left out.
+    """Convert a JSON object to (name, text) pairs.
 
-    Raises ``ParameterError`` for other JSON values and for nested objects.
+    An array gives one pair per element, booleans become 1 and 0, and ``null`` is left out. Raises
+    ``ParameterError`` if the body is not a JSON object, or contains nested objects.
     """
     if not body.strip():
         return ()
@@ -75,7 +78,7 @@ def _text(value: object) -> str:
 
 
 class Decoder:
-    """Converts pairs into the parameters of one method. It is prepared once per method.
+    """Converts (name, text) pairs into the parameter model of one method. Each method has one decoder.
 
     ``clears`` says that the method changes settings, so that an empty string clears a setting instead of
     counting as omitted.
@@ -98,13 +101,14 @@ class Decoder:
         self._empty = model() if not model.model_fields else None
 
     def decode(self, path: Mapping[str, str], given: Pairs = ()) -> Parameters:
-        """Build the model from the parameters in the path and the others.
+        """Build the parameter model from the values in the URL's path and the query or body (``given``).
 
-        An empty value counts as omitted for an optional parameter that can't be empty, such as a number. For
-        a method that creates or reads, it also does for strings. A method with a ``delete`` parameter refuses
-        such an invalid empty value instead, and tells the caller to use ``delete``.
+        An empty value counts as omitted if the parameter is optional and can't be empty, such as a number.
+        Unless the method changes settings (``clears``), the same goes for optional strings that default to
+        ``None``. A method with a ``delete`` parameter never ignores an empty value: it refuses an invalid
+        one, and tells the caller to use ``delete``.
 
-        Raises ``ParameterError`` with a sentence for each parameter that is unknown, missing, wrong, or given
+        Raises ``ParameterError`` with a message for each parameter that is unknown, missing, wrong, or given
         twice with different values.
         """
         if self._empty is not None and not given and not path:
@@ -170,7 +174,7 @@ def _sentences(errors: Iterable[ErrorDetails]) -> dict[str, str]:
 
 
 def _sentence(error: ErrorDetails) -> str:
-    """Returns the sentence for one of pydantic's errors, in the terms that users of the API know."""
+    """Converts one of pydantic's errors to a message in the wording that users of the API know."""
     kind, given, context = error["type"], error.get("input"), error.get("ctx", {})
     match kind:
         case "missing":

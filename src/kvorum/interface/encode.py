@@ -27,7 +27,7 @@ _encoder = msgspec.json.Encoder()
 
 @dataclass(frozen=True, slots=True)
 class Page(Generic[T]):
-    """A part of a longer list. The answer contains ``total``, the length of the whole list, beside ``data``.
+    """One page of a longer list. The response has the rows in ``data`` and the full length in ``total``.
 
     ``beside`` holds further top-level keys for the answer.
     """
@@ -48,16 +48,16 @@ class Encoded(Generic[T]):
 
     @classmethod
     def rows(cls, rows: Iterable[bytes]) -> Encoded[T]:
-        """Returns a list of rows, each of which is JSON."""
+        """Joins rows that are already encoded as JSON into one JSON array."""
         return cls(b"[%s]" % b",".join(rows))
 
 
 @dataclass(frozen=True, slots=True)
 class Download(Generic[T]):
-    """A result that is a file of this node and is sent unchanged.
+    """A result that is a file on this node, which is sent to the client unchanged.
 
-    If ``shown`` is set, the JSON formats return that value instead, and only the format ``png`` returns the
-    file.
+    If ``shown`` is set, only a request for the response format ``png`` gets the file. Requests for a JSON
+    format get ``shown`` instead.
     """
 
     path: PurePath
@@ -69,7 +69,7 @@ class Download(Generic[T]):
 
 @dataclass(frozen=True, slots=True)
 class ViewerFile(Generic[T]):
-    """A settings file for a remote viewer. The format ``spiceconfig`` returns it as a file, not as JSON."""
+    """The settings for a SPICE viewer: a file in the response format ``spiceconfig``, else JSON."""
 
     shown: T
     name: str
@@ -118,9 +118,10 @@ def _object(value: Mapping[str, object]) -> dict[str, object]:
 
 
 def to_json(value: object) -> bytes:
-    """Encode the result of ``plain`` in UTF-8.
+    """Encode the result of ``plain`` as JSON in UTF-8.
 
-    Bytes from files that are not valid UTF-8 are interpreted as Windows-1252.
+    A string may contain bytes that were read from a file and are not valid UTF-8. These bytes are interpreted
+    as Windows-1252.
     """
     try:
         return _encoder.encode(value)

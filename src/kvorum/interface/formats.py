@@ -1,7 +1,7 @@
 """Parameter types with special formats that existing clients use.
 
-A ``-list`` format has several values in one text, separated by comma, semicolon, NUL or blanks. An array
-repeats its key instead. Both are converted to a sequence of texts.
+A ``-list`` parameter contains several values in one string, separated by commas, semicolons, NULs or blanks.
+An array parameter is instead repeated once for each value. Both are converted to a sequence of strings.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ _SEPARATOR = re.compile(r"[,;\0\s]+")
 
 @dataclass(frozen=True, slots=True)
 class Form:
-    """Adds a string's ``pattern`` to the API's description. A separate validator must check the value.
+    """Documents a string parameter's ``pattern`` in OpenAPI. A separate validator must check the value.
 
         NodeName = Annotated[str, AfterValidator(ids.node_name), Form(ids.NODE)]
 
-    ``expression`` is a regular expression for the whole text, in the syntax that Python and ECMAScript share.
-    For a list, it describes each text.
+    ``expression`` is a regular expression for the whole string, in the syntax that Python and ECMAScript
+    share. For a list of strings, it applies to each element.
     """
 
     expression: str

@@ -78,7 +78,7 @@ _SECURITY: Schema = {
 
 
 def document(methods: Iterable[Method], version: str) -> Schema:
-    """Returns the document. It depends on the declarations only."""
+    """Returns the OpenAPI document for the methods. It depends only on their declarations and ``version``."""
     shown = [method for method in methods if not isinstance(method.permission, NodeOnly)]
     paths: dict[str, Schema] = {}
     for method in shown:
@@ -126,7 +126,10 @@ def render(found: Mapping[str, Any]) -> str:
 
 
 def directories(methods: Iterable[Method]) -> dict[str, tuple[str, ...]]:
-    """Returns every path that has methods below it but no GET, with the fixed names below it."""
+    """Maps each path that has methods below it, but no GET method of its own, to its children's names.
+
+    Children that are parameters, such as ``{vmid}``, are not listed.
+    """
     below: dict[str, set[str]] = {}
     answered = set()
     for method in methods:
@@ -141,7 +144,7 @@ def directories(methods: Iterable[Method]) -> dict[str, tuple[str, ...]]:
 
 
 def says(requirement: Requirement) -> str:
-    """Returns a requirement in words."""
+    """Describes a requirement in words, such as ``VM.Audit on /vms/{vmid}``."""
     match requirement:
         case Anyone():
             return "anyone"
@@ -229,7 +232,10 @@ def _body(properties: dict[str, Schema], required: set[str], more: bool) -> Sche
 
 
 def _families(properties: dict[str, Schema]) -> tuple[dict[str, Schema], dict[str, Schema]]:
-    """Replace numbered properties with equal schemas by one pattern for each family."""
+    """Replace numbered properties with equal schemas (``net0``, ``net1``, …) by one name pattern.
+
+    Returns the remaining properties by name, and the combined ones by pattern.
+    """
     members: dict[str, list[int]] = {}
     for name in properties:
         if match := _NUMBERED.fullmatch(name):
@@ -247,7 +253,7 @@ def _families(properties: dict[str, Schema]) -> tuple[dict[str, Schema], dict[st
 
 
 def _tidy(part: Mapping[str, Any], schema: Mapping[str, Any]) -> Schema:
-    """Returns a property without titles, and without the ``null`` that only means that it is optional."""
+    """Returns a property's schema without its title, and without the ``null`` that marks it as optional."""
     found = dict(part)
     if isinstance(reference := found.pop("$ref", None), str):
         found = {**schema["$defs"][reference.rpartition("/")[2]], **found}

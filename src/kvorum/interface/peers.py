@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 
 class Peers(ABC):
-    """The other nodes of the cluster. They are called over mTLS with this node's ticket."""
+    """A client for the API of the cluster's other nodes. It uses mTLS and this node's ticket."""
 
     @abstractmethod
     async def call(
@@ -21,6 +21,6 @@ class Peers(ABC):
     ) -> object:
         """Call ``verb path`` (without ``/api2/json``) on a node and return the ``data`` of the answer.
 
-        ``timeout`` is in seconds. The local node is allowed, too. Raises the ``KvorumError`` that the other
-        node returned (with its sentence and code), ``Unreachable``, or ``DeadlineExceeded``.
+        ``timeout`` is in seconds. ``node`` may also be the local node. Raises the ``KvorumError`` that the
+        other node returned (with its message and code), ``Unreachable``, or ``DeadlineExceeded``.
         """

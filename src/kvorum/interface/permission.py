@@ -28,7 +28,7 @@ ROOT = "root@pam"
 
 _VARIABLE = re.compile(r"\{([^}]+)\}")
 _POOLS = frozenset({"pool", "poolid"})
-"""Variables whose values may contain slashes, since pools can be nested."""
+"""The variables of a permission path whose values may contain slashes, because pools can be nested."""
 
 ALLOCATES: Mapping[str, str] = {
     "storage": "Datastore.Allocate",
@@ -41,7 +41,7 @@ ALLOCATES: Mapping[str, str] = {
 def authorise(
     requirement: Requirement, identity: Identity | None, authority: Authority, values: Mapping[str, str]
 ) -> None:
-    """Return if the caller meets the requirement. ``values`` fill the variables of its paths.
+    """Check that the caller meets a requirement. ``values`` fill variables such as ``{vmid}`` in its paths.
 
     Raises ``AuthenticationError`` if nobody is logged in, and ``PermissionDenied`` with the missing
     privilege.
@@ -58,7 +58,7 @@ def authorise(
 def _lacking(
     requirement: Requirement, identity: Identity, authority: Authority, values: Mapping[str, str]
 ) -> str | None:
-    """Returns what the caller lacks, or ``None``."""
+    """Returns the reason for denying the caller, such as the missing privilege, or ``None`` if allowed."""
     match requirement:
         case Anyone():
             return None
@@ -155,7 +155,7 @@ def _lacking_rights_on(path: str, identity: Identity, authority: Authority) -> s
 def fill(template: str, values: Mapping[str, str]) -> str | None:
     """Fill the variables of a permission path.
 
-    Returns ``None`` if a value is missing or would alter the path.
+    Returns ``None`` if a value is missing, or if it would lead to another path, as ``..`` or ``a/b`` would.
     """
     filled: list[str] = []
     for segment in template.split("/"):

@@ -17,22 +17,22 @@ class Anyone(Requirement):
 
 @dataclass(frozen=True, slots=True)
 class LoggedIn(Requirement):
-    """Any user who is logged in. The method itself filters what it shows."""
+    """Requires any logged-in user. The method itself must check or filter what the user may access."""
 
 
 @dataclass(frozen=True, slots=True)
 class RootOnly(Requirement):
-    """``root@pam`` itself, not one of its API tokens."""
+    """Requires the user ``root@pam``. Its API tokens are refused."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeOnly(Requirement):
-    """Another node of the cluster with a node ticket, never a user."""
+    """Requires another node of the cluster, with a node ticket. Users are refused."""
 
 
 @dataclass(frozen=True, slots=True)
 class Privilege(Requirement):
-    """All of the privileges on a path such as ``/vms/{vmid}``, or one of them with ``any_of``.
+    """Requires all of the privileges on a path such as ``/vms/{vmid}``, or with ``any_of`` one of them.
 
     With ``require_param``, the requirement is met only if that parameter was given.
     """
@@ -51,29 +51,29 @@ class Privilege(Requirement):
 
 @dataclass(frozen=True, slots=True)
 class OwnUser(Requirement):
-    """The parameter ``userid`` is the caller. A token is not the same as its user."""
+    """Requires that the parameter ``userid`` names the caller. An API token does not count as its user."""
 
 
 @dataclass(frozen=True, slots=True)
 class RealmPrivilege(Requirement):
-    """A privilege on ``/access/realm/REALM``, for the realm of the user in the parameter ``userid``."""
+    """Requires a privilege on ``/access/realm/REALM``, for the realm of the user that ``userid`` names."""
 
     name: str
 
 
 class GroupsGiven(enum.Enum):
-    """The meaning of a parameter ``groups`` for ``UserPrivilege``."""
+    """Says how ``UserPrivilege`` treats the method's parameter ``groups``."""
 
     IGNORED = "ignored"
     CREATE = "create"
-    """The new groups of the user. The privilege is needed on each of them."""
+    """``groups`` lists the groups of a new user. The caller needs the privilege on each of them."""
     UPDATE = "update"
     """Like ``CREATE``, and the privilege is also needed on one of the user's current groups."""
 
 
 @dataclass(frozen=True, slots=True)
 class UserPrivilege(Requirement):
-    """One of the privileges on ``/access/groups``, or on a group of the user in ``userid``."""
+    """Requires one of the privileges on ``/access/groups``, or on a group of the user in ``userid``."""
 
     names: tuple[str, ...]
     groups: GroupsGiven = GroupsGiven.IGNORED
@@ -85,10 +85,11 @@ class UserPrivilege(Requirement):
 
 @dataclass(frozen=True, slots=True)
 class RightsOn(Requirement):
-    """The right to change permissions on the path in a parameter.
+    """Requires the right to change the permissions on the ACL path that ``parameter`` contains.
 
-    This needs Permissions.Modify on that path, or the privilege to allocate such objects. A caller with only
-    the latter can't grant more than it has; the method checks this.
+    The caller needs Permissions.Modify on that path, or the privilege that allocates such objects, such as
+    VM.Allocate. A caller with only the allocating privilege may grant only privileges that it has itself; the
+    method must check that.
     """
 
     parameter: str = "path"
@@ -96,13 +97,13 @@ class RightsOn(Requirement):
 
 @dataclass(frozen=True, slots=True)
 class AllOf(Requirement):
-    """All of several requirements."""
+    """Requires all of several requirements."""
 
     parts: tuple[Requirement, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class AnyOf(Requirement):
-    """At least one of several requirements."""
+    """Requires at least one of several requirements."""
 
     parts: tuple[Requirement, ...]

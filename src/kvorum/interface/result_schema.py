@@ -1,7 +1,7 @@
 """Derives the JSON schema of a method's answer from its annotated result type. Pure.
 
-It describes the output of ``encode.plain``, which no library does: booleans are 0 and 1, and ``None`` inside
-an object is left out.
+The schema describes the output of ``encode.plain``, in which booleans are 0 and 1, and ``None`` inside an
+object is left out. No library generates schemas with these rules.
 """
 
 from __future__ import annotations
@@ -115,8 +115,8 @@ def _class(kind: type, parts: tuple[Any, ...]) -> Schema:
 def _typed_dict(kind: Any) -> Schema:
     """Returns the schema of a TypedDict.
 
-    The hints tell which keys are optional: ``__required_keys__`` is wrong with postponed annotations (see the
-    documentation of ``TypedDict``).
+    The optional keys are found from the type hints, because ``__required_keys__`` is wrong with postponed
+    annotations (see the documentation of ``TypedDict``).
     """
     hints = typing.get_type_hints(kind, include_extras=True)
     given = {name: typing.get_origin(hint) for name, hint in hints.items()}

@@ -1,7 +1,8 @@
 """Finds the method for a path, in a tree of path templates that is built once from the declarations.
 
-A fixed segment has priority over a parameter. A directory without a method of its own lists its children. A
-last parameter named ``volume`` takes the rest of the path, since volume ids contain slashes.
+A literal path segment has priority over a parameter. A GET of a path that has no GET method of its own lists
+the path's children. A last parameter named ``volume`` takes the rest of the path, since volume ids contain
+slashes.
 """
 
 from __future__ import annotations
@@ -37,12 +38,12 @@ class Route:
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """The names below a directory that has no method of its own."""
+    """The directory index of a path that has no GET method of its own: the names of its children."""
 
     names: tuple[str, ...]
 
     def rows(self) -> list[dict[str, str]]:
-        """Returns the rows of the answer, with both keys that clients use for the name."""
+        """Returns one row per child. The name is in both ``name`` and ``subdir``, as clients use either."""
         return [{"name": name, "subdir": name} for name in self.names]
 
 
@@ -61,7 +62,10 @@ class _Node:
     name: str = ""
     routes: dict[str, Route] = field(default_factory=dict)
     shown: bool = False
-    """Whether there is a method for users here or below. Methods that only nodes may call are not listed."""
+    """Whether directory listings show this path: true if users may call a method at or below it.
+
+    Methods that only cluster nodes may call don't count.
+    """
 
     def match(self, verb: str, values: Mapping[str, str]) -> Match | None:
         route = self.routes.get(verb)
@@ -86,7 +90,7 @@ class Router:
     def match(self, verb: str, path: str) -> Match:
         """Find the target of ``verb path``. The path is percent-encoded and has no ``/api2/json``.
 
-        Raises ``NotImplementedHere`` if there is none.
+        Raises ``NotImplementedHere`` if no method or directory matches.
         """
         found = self._fixed.get((verb, path))
         if found is None:
@@ -135,7 +139,7 @@ class Router:
         node.routes[method.verb] = Route(method)
 
     def _collect(self, node: _Node, path: str) -> None:
-        """Store the targets of all paths without parameters. Their requests then need only one look-up."""
+        """Index the targets of all paths without parameters, so that ``match`` finds them in one look-up."""
         for verb in {*node.routes, "GET"}:
             found = node.match(verb, _NO_VALUES)
             if found is not None:

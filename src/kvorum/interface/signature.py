@@ -1,4 +1,4 @@
-"""Reads the parameters' model and the result's type from the function of a method."""
+"""Reads the parameter model and the result type from the annotations of a method's function."""
 
 from __future__ import annotations
 
