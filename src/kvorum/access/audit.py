@@ -4,11 +4,11 @@
      "path": "/nodes/n1/qemu/100/status/start", "parameters": {"timeout": "30", "password": null},
      "status": 200, "task": "UPID:…"}
 
-A line contains the names of all parameters, but only the values of those that are known to hold no secret
-(``SHOWN``). So a new parameter can't reveal a secret by mistake.
+A line contains the names of all parameters, but it contains a value only if the parameter is listed in
+``SHOWN`` as free of secrets. So a new parameter can't reveal a secret by mistake.
 
 Clients that are not logged in can't fill the log: at most one of their failures is logged per address and
-minute. ``more`` is the number of failures that were skipped since that address's previous line.
+minute. The field ``more`` counts the failures that were skipped since that address's previous line.
 """
 
 from __future__ import annotations
@@ -58,13 +58,16 @@ SHOWN = frozenset(
 
 
 class AuditLog(Auditor):
-    """Appends to one file, and rotates it at 16 MiB. The file may also be moved away at any time."""
+    """Writes the audit log to a file, and rotates the file at 16 MiB.
+
+    The file is opened anew for each line, so another program may move it away at any time.
+    """
 
     def __init__(self, path: Path, clock: Clock = wall_clock) -> None:
         self._path = path
         self._clock = clock
         self._strangers: dict[str, tuple[float, int]] = {}
-        """For each network, the start of its current minute and the number of failures not logged since.
+        """Maps each client network to the time of its last logged failure and the number skipped since.
 
         Only failures of unauthenticated calls are counted.
         """
@@ -78,7 +81,10 @@ class AuditLog(Auditor):
         status: int,
         outcome: str,
     ) -> None:
-        """Append a line. If the disk is full or missing, log an error, but don't prevent the change."""
+        """Append a line for one API call.
+
+        If the line can't be written, for example on a full disk, the error is logged and not raised.
+        """
         more = self._more(identity, status)
         if more is None:
             return
@@ -112,8 +118,9 @@ class AuditLog(Auditor):
     def _more(self, identity: Identity, status: int) -> int | None:
         """Rate-limit the log lines for failed, unauthenticated calls.
 
-        Returns the number of failures that were skipped since the network's previous line (0 for other
-        calls), or ``None`` if this call is to be skipped too.
+        Returns ``None`` if this call must not be logged. Otherwise, returns the number of failures from the
+        caller's network that were skipped since its previous line. For a call that is authenticated or
+        successful, the result is always 0.
         """
         if identity.user != NOBODY.user or status == HTTPStatus.OK:
             return 0

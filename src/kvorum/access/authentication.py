@@ -1,7 +1,8 @@
 """Identifies the caller of a request by its credentials.
 
 A verified ticket is cached, so that its RSA signature is checked only once. The cache has at most 1,024
-tickets and is cleared when a public key changes. The ticket's age and its user are checked each time.
+tickets and is cleared when a public key changes. The ticket's age and its user's account are still checked on
+every request.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ INVALID_CSRF = "Permission denied - invalid csrf token"
 _REMEMBERED = 1024
 _ROOT = "root@pam"
 FORMER_KEYS_S = 900.0
-"""Seconds after a node joins or leaves a cluster in which root's old ticket can still be renewed."""
+"""How long root's old ticket can still be renewed after the node joins or leaves a cluster, in seconds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +77,7 @@ class Authentication:
         self._generation = (b"", b"")
         self._former_keys: tuple[tuple[rsa.RSAPublicKey, ...], float] = ((), 0.0)
         self._said: dict[str, float] = {}
-        """The nonces of accepted parameter signatures with their times, to detect replayed calls."""
+        """Maps the nonce of each accepted parameter signature to the time of its use, to detect replays."""
 
     def identify(
         self,
@@ -89,8 +90,9 @@ class Authentication:
         """Returns the caller, or ``None`` if the request has no credentials.
 
         ``changes`` says whether the request may change anything. Such a request needs a CSRF token in
-        addition to a user's ticket. ``call`` is the request itself; a ticket of another node must be for
-        exactly this call. Raises ``AuthenticationError`` for wrong or expired credentials.
+        addition to a user's ticket. ``call`` is the request's target node, verb and path; a node ticket is
+        accepted only if it was issued for exactly this call. Raises ``AuthenticationError`` for wrong or
+        expired credentials.
         """
         if credentials.node_ticket:
             public, now = self._keys.public, self._clock()
@@ -112,9 +114,10 @@ class Authentication:
         return Identity(user=user, address=address)
 
     def still_valid(self, sent: Credentials, identity: Identity) -> bool:
-        """Returns whether an open connection may continue.
+        """Returns whether a connection that was authenticated earlier may stay open.
 
-        Its ticket may have expired, but the session must not have been ended.
+        The user or token must still be active, and the user's sessions must not have been ended since the
+        login. The expiry of the ticket does not close the connection.
         """
         if not self._authority.active(identity.name):
             return False
@@ -134,9 +137,10 @@ class Authentication:
     def keep_root_tickets(self) -> None:
         """Allow root's current tickets to be renewed after this node's keys have been replaced.
 
-        Call this before the node joins or leaves a cluster. It applies to this process only, and for
-        ``FORMER_KEYS_S``. Root of the node is also root of the cluster that it joins. Tickets of other users
-        can't be renewed, because the same name may belong to someone else in the new cluster's realm pve.
+        Call this before the node joins or leaves a cluster. The old tickets can then be renewed in this
+        process only, for ``FORMER_KEYS_S`` seconds. That is safe because the node's root is also root of the
+        cluster that the node joins. Tickets of other users can't be renewed, because the same name may belong
+        to someone else in the new cluster's ``pve`` realm.
         """
         self._former_keys = (self._keys.public, self._clock() + FORMER_KEYS_S)
 
@@ -172,7 +176,7 @@ class Authentication:
         return user_ticket(self._keys.private, user, issued), csrf_token(self._keys.www, user, now)
 
     def challenge(self, user: str, challenge: str) -> tuple[str, str]:
-        """Returns the ticket of a user who still needs a second factor, and a CSRF token."""
+        """Returns a challenge ticket and a CSRF token for a user who has yet to give a second factor."""
         now = self._clock()
         return challenge_ticket(self._keys.private, user, challenge, now), csrf_token(
             self._keys.www, user, now
@@ -183,12 +187,12 @@ class Authentication:
         return challenge_of(self._keys.public, ticket, user, self._clock())
 
     def key_challenge(self, user: str) -> str:
-        """Returns the challenge for a new security key of a user. No other user can use it."""
+        """Returns a WebAuthn challenge with which only ``user`` can register a security key."""
         random = secrets.token_urlsafe(16)
         return f"{random}:{csrf_token(self._keys.www, f'webauthn:{random}:{user}', self._clock())}"
 
     def key_challenge_valid(self, challenge: str, user: str) -> bool:
-        """Returns whether this is a recent challenge for a new security key of this user."""
+        """Returns whether ``key_challenge`` issued this challenge for ``user``, and it has not expired."""
         random, _, token = challenge.partition(":")
         return csrf_valid(self._keys.www, f"webauthn:{random}:{user}", token, self._clock())
 
@@ -217,7 +221,7 @@ class Authentication:
         return unseal(self._keys.openid, state, self._clock())
 
     def node_ticket(self, node: str, call: NodeCall) -> str:
-        """Returns a ticket for one call to another node, in the name of ``node``."""
+        """Returns the ticket with which ``node`` authenticates one call to another node."""
         return node_ticket(self._keys.private, node, call, self._clock())
 
     def parameters_signature(self, ticket: str, parameters: Sequence[tuple[str, str]]) -> str:
@@ -227,9 +231,10 @@ class Authentication:
     def check_parameters(
         self, sent: Credentials, parameters: Sequence[tuple[str, str]], *, needed: bool, once: bool
     ) -> None:
-        """Verify the parameters of another node's call. With ``once``, the same call is not accepted again.
+        """Verify the signature of the parameters in another node's call.
 
-        Unsigned parameters are accepted unless a signature is ``needed``. Raises ``AuthenticationError``.
+        With ``once``, a signature that was accepted before is refused as a replay. A call without a signature
+        is accepted unless ``needed`` is true. Raises ``AuthenticationError`` if the call is refused.
         """
         if not sent.parameters_signature and not needed:
             return

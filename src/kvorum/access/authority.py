@@ -1,4 +1,4 @@
-"""Decides what users may do, by the current user.cfg. Whatever is not granted is denied."""
+"""Checks permissions against the current user.cfg. Whatever is not granted is denied."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from kvorum.store import File, Store
 
 
 class AccessAuthority(Authority):
-    """The ``Authority`` of all daemons. It parses user.cfg once after each change."""
+    """The permission checker that all daemons use. It parses user.cfg again only when the file changes."""
 
     def __init__(self, store: Store, clock: Clock = wall_clock) -> None:
         self._store = store
@@ -47,7 +47,7 @@ class AccessAuthority(Authority):
         return self._present().of(identity.name, self._clock()).permissions(path)
 
     def named_paths(self, identity: Identity) -> frozenset[str]:
-        """Returns the paths for which user.cfg has entries that concern the caller."""
+        """Returns the ACL paths on which the caller has entries, directly or through a group or pool."""
         return self._present().of(identity.name, self._clock()).named_paths()
 
     def groups(self, user: str) -> frozenset[str] | None:
@@ -62,7 +62,11 @@ def _permissions(file: File | None) -> Permissions:
 
 
 def capabilities(authority: Authority, identity: Identity) -> Mapping[str, Mapping[str, int]]:
-    """Returns ``cap`` of a login's answer: for each of ``AREAS``, the caller's privileges on its path."""
+    """Returns the ``cap`` field of a login response.
+
+    It maps each area in ``AREAS`` to the caller's privileges on that area's path, such as ``{"vms":
+    {"VM.Audit": 1}}``.
+    """
     return {
         area: {name: 1 for name in names if authority.allowed(identity, path, name)}
         for area, (path, names) in AREAS.items()

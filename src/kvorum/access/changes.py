@@ -29,7 +29,7 @@ T = TypeVar("T")
 
 @dataclass(slots=True)
 class Draft:
-    """The new content of the files. Each attribute can be replaced."""
+    """The parsed access control files during an edit. To change a file, assign to its attribute."""
 
     users: UserConfig
     realms: RealmConfig
@@ -51,7 +51,7 @@ def read_realms(store: Store) -> RealmConfig:
 def read_factors(store: Store) -> TfaConfig:
     """Returns the current tfa.cfg, which only root's daemons can read.
 
-    Raises ``KvorumError`` if it is invalid.
+    Raises ``KvorumError`` if the file is invalid.
     """
     return TfaConfig.parse(_text(store, tfa_cfg.FILE))
 
@@ -84,9 +84,9 @@ async def change(
 ) -> T:
     """Apply ``edit`` to the current files and write the changed ones atomically.
 
-    ``also`` returns further operations of the same transaction. With ``digest``, the change is made only if
-    the file at ``path`` still has that SHA-1. Raises the errors of ``edit`` and ``Store.transact``, and
-    ``Conflict`` if others keep changing the same files.
+    Returns the result of ``edit``. ``also`` returns further store operations to commit in the same
+    transaction. With ``digest``, the change is made only if the file at ``path`` still has that SHA-1. Raises
+    the errors of ``edit`` and ``Store.transact``, and ``Conflict`` if others keep changing the same files.
     """
 
     def plan() -> tuple[list[Operation], list[Expect], T]:
@@ -145,7 +145,8 @@ async def remove_with_rights(
 ) -> None:
     """Remove a guest, its permissions and its membership in a pool in one transaction.
 
-    ``operation`` removes the configuration, which must match ``expected``. Raises like ``Store.transact``.
+    ``operation`` removes the guest's configuration file, and ``expected`` is the version that this file must
+    still have. Raises the same errors as ``Store.transact``.
     """
     for attempt in range(ATTEMPTS):
         file = store.read(user_cfg.FILE)

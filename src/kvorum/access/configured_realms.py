@@ -1,4 +1,4 @@
-"""The realms that administrators add: those in domains.cfg with a server of their own."""
+"""Looks up the realms that administrators have added to domains.cfg, such as LDAP directories."""
 
 from __future__ import annotations
 
@@ -28,7 +28,10 @@ def find_realm(store: Store, name: str) -> DirectoryRealm | None:
 
 
 def known_as(store: Store, user: str, users: frozenset[str]) -> str:
-    """Returns the user's name as it is spelled in ``users``, if the user's realm is case-insensitive."""
+    """Returns the spelling that ``user`` has in ``users``, if the user's realm is case-insensitive.
+
+    Returns ``user`` unchanged if the realm is case-sensitive, or unless exactly one name matches.
+    """
     entry = read_realms(store).realms.get(user.rpartition("@")[2])
     if user in users or entry is None or entry.flag("case-sensitive", True):
         return user

@@ -1,7 +1,7 @@
 """Edits of users, groups, roles, permissions and pools in user.cfg. Pure.
 
-Each function takes a configuration and returns a new one. Impossible changes are refused with a sentence that
-names the object.
+Each edit takes a configuration and returns a new one. If a change is impossible, the function raises an error
+that names the affected object.
 """
 
 from __future__ import annotations
@@ -129,7 +129,7 @@ def put_role(
 
 
 def remove_role(config: UserConfig, name: str) -> UserConfig:
-    """Remove a role, also from everyone who has it."""
+    """Remove a role and all ACL entries that grant it."""
     if name in BUILT_IN:
         raise Conflict(f"role '{name}' is built in and can't be removed")
     if name not in config.roles:
@@ -177,7 +177,8 @@ def add_members(
 ) -> UserConfig:
     """Add guests and storages to a pool.
 
-    A guest can only be in one pool; ``move`` takes it out of the other one.
+    A guest can be in only one pool. With ``move``, a guest that is in another pool is moved; without it, such
+    a guest causes a ``Conflict``.
     """
     pool, added = the_pool(config, name), frozenset(vms)
     pools = dict(config.pools)
@@ -213,9 +214,9 @@ def remove_guest(config: UserConfig, vmid: int) -> UserConfig:
 
 
 def rights_on_guest(config: UserConfig, vmid: int) -> list[str]:
-    """Describe the ACL entries on ``/vms/VMID`` or below, and the guest's pool.
+    """Describe the guest's ACL entries (on ``/vms/VMID`` or below) and its pool membership.
 
-    Each is a phrase such as "joe@pve has PVEVMUser" or "it is in pool 'web'".
+    Returns a list of phrases such as "joe@pve has PVEVMUser" or "it is in pool 'web'".
     """
     grants = [f"{grant.who} has {grant.role}" for grant in sorted(config.grants) if _is_on_guest(grant, vmid)]
     return grants + [

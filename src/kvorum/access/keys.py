@@ -25,7 +25,7 @@ WWW = "pve-www.key"
 
 
 class Keys:
-    """Provides the keys. A changed file is parsed again."""
+    """Provides the cluster's keys. Each key file is parsed again only when its content changes."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -47,7 +47,10 @@ class Keys:
 
     @property
     def openid(self) -> bytes:
-        """The key for the ``state`` of OpenID Connect logins. Raises ``AuthenticationError`` if missing."""
+        """The key that encrypts the ``state`` of OpenID Connect logins.
+
+        Raises ``AuthenticationError`` if the key file is missing.
+        """
         file = self._store.read(PRIVATE)
         if file is None:
             raise AuthenticationError(
@@ -58,7 +61,7 @@ class Keys:
 
     @property
     def generation(self) -> tuple[bytes, bytes]:
-        """A value that changes whenever the public keys do: the contents of their two files."""
+        """The contents of the two public key files. Callers compare this value to detect a key change."""
         present, previous = self._store.read(PUBLIC), self._store.read(PREVIOUS)
         return (present.data if present else b"", previous.data if previous else b"")
 
@@ -76,7 +79,7 @@ class Keys:
 
     @property
     def ended(self) -> Mapping[str, int]:
-        """The time when each user's sessions were last ended, in Unix seconds. Older tickets are invalid."""
+        """Maps user ids to the Unix time when their sessions were last ended. Older tickets are invalid."""
         return self._ended.of(self._store.read(sessions.FILE))
 
     def may_call(self, node: str, call: NodeCall) -> bool:

@@ -8,7 +8,7 @@ from kvorum.store import Store
 
 _CONFIGURATION = "corosync.conf"
 _ASKED_BY_OLD_NAME = ("GET", "/kvorum/cluster/configuration")
-"""The call by which a node learns that it was renamed. Until then, it still calls under its old name."""
+"""The call through which a node learns its new name. It is accepted under the node's old name."""
 
 
 def may_call(store: Store, node: str, call: NodeCall) -> bool:
@@ -17,7 +17,10 @@ def may_call(store: Store, node: str, call: NodeCall) -> bool:
 
 
 def is_listed(store: Store, node: str) -> bool:
-    """Returns whether ``node`` is in the membership, or in corosync.conf, which may be ahead of it."""
+    """Returns whether ``node`` is a cluster member or is listed in corosync.conf.
+
+    corosync.conf may already list a node that the store's membership does not show yet.
+    """
     if any(member.name == node for member in store.membership.members):
         return True
     file = store.read(_CONFIGURATION)

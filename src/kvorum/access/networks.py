@@ -8,7 +8,7 @@ SITE_BITS = 64
 
 
 def network_of(address: str) -> str:
-    """Returns an IPv4 address itself, but only the /64 network of an IPv6 address.
+    """Returns the /64 network of an IPv6 address. An IPv4 address is returned unchanged.
 
     A single client usually controls all addresses of a /64 network.
     """

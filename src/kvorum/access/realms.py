@@ -1,4 +1,4 @@
-"""Realms: the places where a user's password is checked. ``name@realm`` selects one."""
+"""The realms, which check users' passwords. The suffix of a user id (``name@realm``) selects the realm."""
 
 from __future__ import annotations
 
@@ -17,13 +17,16 @@ from kvorum.core.errors import AuthenticationError, DeadlineExceeded, KvorumErro
 from kvorum.store import Store
 
 FAILURE = "authentication failure"
-"""The answer to both a wrong name and a wrong password."""
+"""The error message for both a wrong user name and a wrong password."""
 
 PAM_TIMEOUT_S = 20.0
 _PAM_AT_ONCE = 4
 _HASHES_AT_ONCE = 2
 HASH_MEMORY_KIB = 64 << 10
-"""The memory for an argon2id hash: the second recommendation in RFC 9106, section 4, with three passes."""
+"""The memory cost of an argon2id hash.
+
+It follows the second recommendation of RFC 9106, section 4: 64 MiB with three passes.
+"""
 
 PAM_SERVICE = "kvorum"
 """Our PAM service. The package installs it as /etc/pam.d/kvorum."""
@@ -35,7 +38,7 @@ def pam_service(configured: Path = Path("/etc/pam.d")) -> str:
 
 
 class Realm(ABC):
-    """One realm, with the name and description for the login dialog."""
+    """The base class of all realms. ``name`` and ``comment`` appear in the login dialog."""
 
     def __init__(self, name: str, comment: str) -> None:
         self.name = name
@@ -50,8 +53,8 @@ class Realm(ABC):
     async def check(self, user: str, password: str) -> None:
         """Check the password of ``user`` (a name without realm).
 
-        Raises ``AuthenticationError`` if it is wrong, and ``DeadlineExceeded`` if it can't be checked in
-        time.
+        Raises ``AuthenticationError`` if the password is wrong, and ``DeadlineExceeded`` if the check times
+        out.
         """
 
     async def change_password(self, user: str, password: str, who: str) -> None:
@@ -60,7 +63,10 @@ class Realm(ABC):
 
 
 class PamRealm(Realm):
-    """The system's own users, through PAM (pam(7)). Only root can check the passwords of other users."""
+    """The realm of the node's Linux users, whose passwords PAM checks (pam(7)).
+
+    Only a process that runs as root can check the passwords of other users.
+    """
 
     def __init__(self, service: str | None = None) -> None:
         super().__init__("pam", "Linux PAM standard authentication")
@@ -84,7 +90,7 @@ class PamRealm(Realm):
             raise AuthenticationError(FAILURE)
 
     async def change_password(self, user: str, password: str, who: str) -> None:
-        """Set the system's password on this node only, by chpasswd(8).
+        """Set the user's Linux password with chpasswd(8), on this node only.
 
         PAM is not used, because its bindings can only check a password.
         """
@@ -123,7 +129,7 @@ def _ask_pam(user: str, password: str, service: str) -> bool:
 
 
 class PveRealm(Realm):
-    """The users of this cluster. Their argon2id hashes are in priv/shadow.cfg, the same on all nodes."""
+    """The cluster's built-in realm. It keeps argon2id hashes in priv/shadow.cfg, which all nodes share."""
 
     def __init__(self, store: Store) -> None:
         super().__init__("pve", "Kvorum authentication server")
@@ -137,7 +143,7 @@ class PveRealm(Realm):
     async def check(self, user: str, password: str) -> None:
         file = self._store.read(SHADOW)
         kept = Shadow.parse(file.text if file is not None else "").secrets.get(user)
-        async with self._at_once:  # each needs 64 MiB
+        async with self._at_once:  # each hash needs 64 MiB
             fine = await asyncio.to_thread(fits, kept or _nobodys_hash(), password)
         if not fine or kept is None:
             raise AuthenticationError(FAILURE)
@@ -162,7 +168,7 @@ def hash_password(password: str) -> str:
 
 
 def fits(kept: str, password: str) -> bool:
-    """Returns whether the hash belongs to the password. ``False`` for other kinds of hashes."""
+    """Returns whether ``password`` matches the hash ``kept``. A hash that is not argon2 never matches."""
     from argon2 import PasswordHasher
     from argon2.exceptions import Argon2Error, InvalidHashError
 
@@ -174,12 +180,12 @@ def fits(kept: str, password: str) -> bool:
 
 @functools.cache
 def _nobodys_hash() -> str:
-    """Returns a hash for unknown users, so that the answer takes as long as for a wrong password."""
+    """Returns a dummy hash, so that refusing an unknown user takes as long as refusing a wrong password."""
     return hash_password(secrets.token_urlsafe())
 
 
 class GeneratedPassword(Realm):
-    """A single user with a generated password, for ``kvorum serve`` run by an ordinary user.
+    """A realm with a single user and a generated password, for ``kvorum serve`` without root.
 
     This realm replaces PAM, so the person who started the server logs in as ``root@pam``.
     """
@@ -202,7 +208,7 @@ class GeneratedPassword(Realm):
 def stored_password(file: Path) -> str:
     """Returns the password in ``file``.
 
-    The first call generates it and stores it, readable by the owner only.
+    If the file does not exist, this generates a password and saves it there, readable only by the owner.
     """
     try:
         with file.open(encoding="ascii") as stream:
@@ -231,7 +237,10 @@ class Realms:
         return iter(self._realms.values())
 
     async def check(self, user_at_realm: str, password: str) -> None:
-        """Check a password. Raises like ``Realm.check``, and ``AuthenticationError`` for an unknown realm."""
+        """Check a user's password in the user's realm.
+
+        Raises the same errors as ``Realm.check``, and ``AuthenticationError`` for an unknown realm.
+        """
         user, _, realm = user_at_realm.rpartition("@")
         found = self._realms.get(realm) or self._find(realm)
         if found is None or not user:

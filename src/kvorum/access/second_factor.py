@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 
 FAILURE = "authentication failure"
 WINDOW = 1
-"""The number of time steps by which a generator's clock may differ."""
+"""The number of time steps by which a TOTP generator's clock may differ from this node's."""
 FAILURES_UNTIL_LOCKED = 8
 RECOVERY_KEYS = 10
 _LOW = 3
@@ -30,7 +30,7 @@ _MAX_REMEMBERED = 10_000
 
 
 class SecondFactor:
-    """Checks second factors, and records which were used."""
+    """Checks second factors, and records each accepted answer so that it can't be used again."""
 
     def __init__(self, store: Store, clock: Clock = wall_clock) -> None:
         self._store = store
@@ -43,7 +43,8 @@ class SecondFactor:
     def challenge(self, user: str) -> str | None:
         """Returns the challenge for this user's login as JSON, or ``None`` if the password is enough.
 
-        Raises ``KvorumError`` if tfa.cfg is invalid. Then nobody can log in with the password alone.
+        Raises ``KvorumError`` if tfa.cfg is invalid. This keeps a damaged file from allowing logins with the
+        password alone.
         """
         factors = read_factors(self._store).of(user)
         if not factors.asked_for:
@@ -59,8 +60,8 @@ class SecondFactor:
     async def check(self, user: str, kind: str, answer: str, asked: str = "") -> None:
         """Verify the answer for a second factor, and record that it was used.
 
-        ``asked`` is the challenge of this login. The answer of an app or a security key is accepted only once
-        in the whole cluster. Without quorum, it is accepted once on each node. Raises ``AuthenticationError``
+        ``asked`` is the challenge of this login. A TOTP code or a security key's answer is accepted only once
+        in the whole cluster; without quorum, it is accepted once on each node. Raises ``AuthenticationError``
         for a wrong answer, and ``NoQuorum`` if the use of a recovery key can't be recorded.
         """
         factors = read_factors(self._store).of(user)
@@ -86,7 +87,7 @@ class SecondFactor:
     def _taken(
         self, user: str, factors: UserFactors, kind: str, answer: str, asked: str
     ) -> UserFactors | None:
-        """Returns the factors after the use of this answer, or ``None`` if it is wrong."""
+        """Returns the user's factors with this answer marked as used, or ``None`` if the answer is wrong."""
         if kind == "recovery":
             return _with_recovery_used(factors, answer)
         if kind == "webauthn":
@@ -154,7 +155,10 @@ def _challenge_for_keys(asked: str) -> str | None:
 
 
 def matching_count(factor: TotpFactor, answer: str, now: float, last: int) -> int | None:
-    """Returns the time step of this password, or ``None`` if it is wrong or not later than ``last``."""
+    """Returns the TOTP time step for which ``answer`` is the right code.
+
+    Returns ``None`` if the code is wrong, or if its step is not later than ``last``, the last step used.
+    """
     generator = read_uri(factor.uri)
     if generator is None or not answer.isascii() or not answer.isdigit():
         return None
@@ -181,13 +185,13 @@ def read_uri(uri: str) -> pyotp.TOTP | None:
 
 
 def make_recovery(now: float) -> tuple[Recovery, tuple[str, ...]]:
-    """Returns new recovery keys: their hashes for the file, and the keys to show once."""
+    """Generate recovery keys. Returns their hashes for tfa.cfg, and the plain keys to show the user once."""
     shown = tuple("-".join(secrets.token_hex(2) for _ in range(4)) for _ in range(RECOVERY_KEYS))
     return Recovery(int(now), tuple(_hash(key) for key in shown)), shown
 
 
 def _with_recovery_used(factors: UserFactors, answer: str) -> UserFactors | None:
-    """Returns the factors after the use of a recovery key, or ``None`` if the key is wrong.
+    """Returns the user's factors with a recovery key marked as used, or ``None`` if the key is wrong.
 
     This also unlocks one-time passwords.
     """

@@ -22,7 +22,7 @@ _ATTEMPTS = 5
 
 
 def read(file: File | None) -> Mapping[str, int]:
-    """Returns the time at which each user's sessions were ended. Empty if the file is invalid."""
+    """Maps user ids to the Unix time when their sessions were ended. Empty if the file is invalid."""
     try:
         return msgspec.json.decode(file.data, type=dict[str, int]) if file is not None else {}
     except msgspec.MsgspecError:
@@ -30,7 +30,7 @@ def read(file: File | None) -> Mapping[str, int]:
 
 
 async def end_sessions(store: Store, *users: str, who: str, clock: Clock = wall_clock) -> None:
-    """Invalidate all previous tickets of the users. Raises like ``Store.transact``."""
+    """Invalidate all previous tickets of the users. Raises the same errors as ``Store.transact``."""
 
     def plan() -> tuple[list[Operation], list[Expect], None]:
         file, now = store.read(FILE), int(clock())

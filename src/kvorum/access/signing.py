@@ -1,7 +1,7 @@
 """Signs statements with the cluster's authentication key, so that nodes can trust each other.
 
-A statement is a text. When it is signed, it has the form ``TEXT::BASE64`` with an RSA signature (PKCS #1 v1.5
-with SHA-256, RFC 8017). Only root can read the private key. Every daemon can read the public one.
+A statement is any string. A signed statement has the form ``TEXT::BASE64`` with an RSA signature (PKCS #1
+v1.5 with SHA-256, RFC 8017). Only root can read the private key. Every daemon can read the public one.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ CLOCK_TOLERANCE_S = 300
 """The maximum clock skew at which nodes accept each other's statements, in seconds."""
 
 Clock = Callable[[], float]
-"""Returns Unix seconds."""
+"""A function that returns the current time in Unix seconds."""
 
 wall_clock: Clock = time.time
 
@@ -57,7 +57,7 @@ def sign(key: rsa.RSAPrivateKey, text: str, about: str = "") -> str:
 
 
 def signature(key: rsa.RSAPrivateKey, text: str, about: str = "") -> bytes:
-    """Returns only the signature, for a statement that is written in another form."""
+    """Returns the raw signature of ``text``, for tickets that don't use the ``TEXT::BASE64`` form."""
     return key.sign(_signed(text, about), padding.PKCS1v15(), hashes.SHA256())
 
 
@@ -67,7 +67,7 @@ def _signed(text: str, about: str) -> bytes:
 
 
 def verified(keys: Sequence[rsa.RSAPublicKey], signed: str, about: str = "") -> str | None:
-    """Returns the statement if one of the keys has signed it, else ``None``."""
+    """Returns the text of a signed statement if one of the keys has signed it, else ``None``."""
     text, separator, encoded = signed.rpartition("::")
     if not separator:
         return None
@@ -103,5 +103,5 @@ def age_s(hexadecimal: str, now: float) -> float | None:
 
 
 def stamp(now: float) -> str:
-    """Returns a time in the format of statements."""
+    """Format a Unix time as the hexadecimal timestamp that statements contain."""
     return f"{int(now):08X}"

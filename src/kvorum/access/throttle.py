@@ -1,9 +1,9 @@
 """Slows down attempts to guess passwords: each failure for an address and user doubles the next delay.
 
 Attempts for the same address and user are handled one after another. If too many are waiting, for this pair
-or in total, further ones are refused at once. An IPv6 address counts as its network. Failures for a user from
-all addresses are counted, too, which slows down an attacker with many addresses without locking the user out.
-The number of entries is limited; the oldest are dropped first.
+or in total, further ones are refused at once. All IPv6 addresses of a /64 network count as one address. A
+user's failures are also summed over all addresses, which slows down an attacker with many addresses without
+locking the user out. The number of counters is limited; the least recently used are dropped first.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ MAX_ENTRIES = 10_000
 MAX_WAITING = 8
 MAX_WAITING_IN_ALL = 256
 FAILURES_AS_ONE = 16
-"""This many failures for a user across all addresses cause the same delay as one from a single address."""
+"""The number of a user's failures across all addresses that count as one failure from a single address."""
 
 
 _EVERYWHERE = "everywhere"
@@ -45,7 +45,7 @@ class _Entry:
 
 
 class Throttle:
-    """Counts failures by address and user."""
+    """Delays login attempts according to the earlier failures of the same address and user."""
 
     def __init__(
         self, monotonic: Callable[[], float] = time.monotonic, first_delay_s: float = FIRST_DELAY_S
@@ -57,7 +57,9 @@ class Throttle:
 
     @asynccontextmanager
     async def attempt(self, address: str, user: str) -> AsyncIterator[None]:
-        """Make one attempt while the context is open. An ``AuthenticationError`` inside counts as a failure.
+        """Wrap one login attempt, and delay it if earlier attempts have failed.
+
+        An ``AuthenticationError`` raised in the ``with`` block counts as a failure.
 
         Raises ``AuthenticationError`` at once if too many attempts are waiting.
         """
@@ -99,7 +101,7 @@ class Throttle:
         return entry
 
     def _forget_one(self) -> None:
-        """Drop the oldest entry without waiting attempts. The newest one is in use and stays."""
+        """Drop the least recently used entry for which no attempt is waiting."""
         for key, entry in self._entries.items():
             if not entry.waiting:
                 del self._entries[key]

@@ -15,11 +15,11 @@ that pass through it for anything else. The parameters of the call are signed se
 ticket and a nonce (``NUMBER``), so that they can't be replaced or replayed.
 
 A SPICE ticket is sent as a host name, which clients convert to lower case and GLib limits to 1,021
-characters. So its signature is in base32. The ticket only grants passage through the proxies. The guest's
-node knows the session's user and checks the password.
+characters. Its signature is therefore encoded in base32, which is case-insensitive. The ticket only lets the
+client through the proxies. The guest's node knows the session's user and checks the password.
 
-To allow for clock skew, every ticket is accepted up to ``CLOCK_TOLERANCE_S`` before its time. SPICE and node
-tickets are also accepted for that long after they expire.
+To allow for clock skew, every ticket is accepted up to ``CLOCK_TOLERANCE_S`` before its issue time. SPICE and
+node tickets are also accepted for that long after they expire.
 """
 
 from __future__ import annotations
@@ -61,15 +61,18 @@ class Login(NamedTuple):
 
     user: str
     issued: float
-    """In Unix seconds."""
+    """The time when the ticket was issued, in Unix seconds."""
 
     def valid(self, now: float) -> bool:
-        """Returns whether the ticket is valid at ``now`` (Unix seconds). It must not be from the future."""
+        """Returns whether the ticket is valid at ``now`` (Unix seconds): neither expired nor issued later.
+
+        An issue time up to ``CLOCK_TOLERANCE_S`` in the future is tolerated.
+        """
         return -CLOCK_TOLERANCE_S <= now - self.issued <= TICKET_LIFETIME_S
 
 
 def ticket_login(statement: str) -> Login | None:
-    """Returns the content of a verified statement, or ``None`` if it is not a user's ticket."""
+    """Parse a verified statement as a user's ticket. Returns ``None`` if it is another kind of statement."""
     prefix, _, rest = statement.partition(":")
     user, _, issued = rest.rpartition(":")
     age = age_s(issued, 0.0)
@@ -81,7 +84,7 @@ def ticket_login(statement: str) -> Login | None:
 def challenge_ticket(key: rsa.RSAPrivateKey, user: str, challenge: str, now: float) -> str:
     """Returns the ticket for a user who knew the password and still needs a second factor.
 
-    It gives no access.
+    This ticket gives no access to the API.
     """
     return sign(key, f"{_CHALLENGE}{quote(challenge, safe='')}:{stamp(now)}", user)
 
@@ -114,9 +117,9 @@ class SpiceTicket:
 
     vmid: int
     node: str
-    """In lower case."""
+    """The name of the guest's node, in lower case."""
     session: str
-    """16 hexadecimal digits."""
+    """The session's id, as 16 hexadecimal digits."""
 
 
 def spice_ticket(key: rsa.RSAPrivateKey, ticket: SpiceTicket, now: float) -> str:
@@ -141,16 +144,16 @@ def spice_ticket_of(keys: Sequence[rsa.RSAPublicKey], ticket: str, now: float) -
 
 @dataclass(frozen=True, slots=True)
 class NodeCall:
-    """One call to a node."""
+    """Identifies a call from one node to another by its target node, HTTP verb and path."""
 
     to: str
     verb: str
     path: str
-    """Without ``/api2/json``, and not percent-encoded."""
+    """The API path, without the ``/api2/json`` prefix and not percent-encoded."""
 
     @property
     def digest(self) -> str:
-        """A hash of the call, which contains no colons."""
+        """A hash of the verb and the path. It contains no colons, so it can be a field of a ticket."""
         return hashlib.sha256(f"{self.verb} {self.path}".encode()).hexdigest()[:32]
 
 
@@ -195,7 +198,7 @@ def ticket_node(keys: Sequence[rsa.RSAPublicKey], ticket: str, call: NodeCall, n
 
 
 def node_ticket_trouble(keys: Sequence[rsa.RSAPublicKey], ticket: str, now: float) -> str:
-    """Returns the sentence that says why a node's ticket is invalid: wrong clocks, or a wrong call."""
+    """Returns the error message for an invalid node ticket. It mentions clock skew if that is the cause."""
     statement = verified(keys, ticket)
     parts = statement.split(":") if statement else []
     age = age_s(parts[4], now) if len(parts) == 5 and parts[0] == "node" else None
@@ -209,6 +212,9 @@ def node_ticket_trouble(keys: Sequence[rsa.RSAPublicKey], ticket: str, now: floa
 
 
 def _counts(issued: str, now: float, until_s: float) -> bool:
-    """Returns whether a time in a statement is at most ``until_s`` seconds old, and not in the future."""
+    """Returns whether the timestamp ``issued`` is at most ``until_s`` seconds old.
+
+    A timestamp more than ``CLOCK_TOLERANCE_S`` in the future is refused too.
+    """
     age = age_s(issued, now)
     return age is not None and -CLOCK_TOLERANCE_S <= age <= until_s

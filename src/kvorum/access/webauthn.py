@@ -51,7 +51,7 @@ class RelyingParty:
 
     @classmethod
     def of(cls, store: Store) -> RelyingParty | None:
-        """Returns the site that datacenter.cfg names, or ``None`` without a valid one."""
+        """Returns the relying party set in datacenter.cfg, or ``None`` if no valid one is set."""
         file = store.read(_DATACENTER)
         text = OptionsFile.parse(file.text).values.get("webauthn", "") if file is not None else ""
         try:
@@ -65,7 +65,7 @@ class RelyingParty:
 
     @classmethod
     def required(cls, store: Store) -> RelyingParty:
-        """Returns the site. Raises ``KvorumError`` if datacenter.cfg has none."""
+        """Returns the relying party set in datacenter.cfg. Raises ``KvorumError`` if there is none."""
         party = cls.of(store)
         if party is None:
             raise KvorumError(_NOT_SET)
@@ -102,7 +102,7 @@ def creation_options(
 ) -> dict[str, Any]:
     """Returns the argument of ``navigator.credentials.create`` as JSON.
 
-    The browser refuses a key that is among ``keys``.
+    ``keys`` are the user's existing keys. The browser refuses to register one of them again.
     """
     from fido2.server import to_descriptor
     from fido2.webauthn import (
@@ -184,7 +184,10 @@ def _credentials(keys: Sequence[SecurityKey]) -> list[AttestedCredentialData]:
 
 
 def _credential(key: SecurityKey) -> AttestedCredentialData | None:
-    """Returns the key's data, or ``None`` if another product registered it, or the file was edited."""
+    """Returns the key's credential data, or ``None`` if the data is missing or damaged.
+
+    That happens if another product registered the key, or if tfa.cfg was edited by hand.
+    """
     from fido2.webauthn import AttestedCredentialData
 
     try:

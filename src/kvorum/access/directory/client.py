@@ -1,6 +1,7 @@
 """Queries a directory server over LDAP.
 
-All functions block. They wait at most ``TIMEOUT_S`` for each answer. ``connection`` is an ``LDAPObject``.
+The functions are synchronous and wait at most ``TIMEOUT_S`` for each answer. Their ``connection`` parameter
+is a python-ldap ``LDAPObject``.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ class FoundUser:
 
 @dataclass(frozen=True, slots=True)
 class FoundGroup:
-    """A group in the directory, with the normalized names (DN) of its members."""
+    """A group in the directory, with the normalized distinguished names (DNs) of its members."""
 
     name: str
     members: frozenset[str] = frozenset()
@@ -44,8 +45,8 @@ class FoundGroup:
 def check_password(directory: Directory, connection: Any, user: str, password: str) -> None:
     """Log in to the directory as ``user``.
 
-    Raises ``AuthenticationError`` for a wrong name or password, ``Unreachable``, and ``KvorumError`` if the
-    realm's settings are wrong.
+    Raises ``AuthenticationError`` for a wrong name or password, ``Unreachable`` if the server does not
+    answer, and ``KvorumError`` if the realm's settings are wrong.
     """
     import ldap
 
@@ -101,7 +102,7 @@ def normalized(dn: str) -> str:
 
 @contextmanager
 def _explained() -> Iterator[None]:
-    """Turn errors of LDAP into a ``KvorumError``."""
+    """Convert python-ldap's exceptions to ``Unreachable`` or ``KvorumError``."""
     import ldap
 
     try:
@@ -160,7 +161,7 @@ def _default_base(connection: Any) -> str:
 def _search(
     connection: Any, base: str, condition: str, attributes: list[str]
 ) -> Iterator[tuple[str, Attributes]]:
-    """Yields all matching entries below ``base``, in pages."""
+    """Yields the DN and the attributes of each matching entry below ``base``, using a paged search."""
     import ldap
     from ldap.controls.libldap import SimplePagedResultsControl
 
@@ -175,7 +176,10 @@ def _search(
 
 
 def _members(connection: Any, dn: str, found: Attributes) -> Iterator[str]:
-    """Yields the members of a group. Active Directory sends those of a large group in parts."""
+    """Yields the DNs of a group's members.
+
+    Active Directory sends the members of a large group in ranges, so this fetches the remaining ranges.
+    """
     import ldap
 
     for name, values in found.items():

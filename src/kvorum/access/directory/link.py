@@ -1,8 +1,8 @@
 """Connects to a directory server, and uses Python's ``ssl`` for TLS.
 
-The LDAP library gets one end of a socket pair, and this module relays between the other end and the server.
-The library's own TLS would wait forever for a silent server. Closing the socket pair, however, ends any call
-of the library at once.
+The LDAP library's own TLS would wait forever for a server that does not answer. So the library gets one end
+of a socket pair, and this module relays the data between the other end and the server. Closing the socket
+pair ends any pending library call at once.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ async def connected(directory: Directory) -> AsyncIterator[Any]:
         asyncio.create_task(_carry(from_library, writer)),
     ]
     try:
-        connection = ldap.initialize("ldap://", fileno=theirs.detach())  # it closes its end itself
+        connection = ldap.initialize("ldap://", fileno=theirs.detach())  # python-ldap closes this fd
         connection.set_option(ldap.OPT_REFERRALS, 0)
         if directory.start_tls and context is not None:
             await _encrypt(connection, writer, context, url)

@@ -1,4 +1,7 @@
-"""Checks passwords in a directory. Each realm has its own threads, so a slow server blocks nobody else."""
+"""Checks passwords against an LDAP or Active Directory server.
+
+Each realm has its own thread pool, so a slow server does not block logins to other realms.
+"""
 
 from __future__ import annotations
 
@@ -67,5 +70,5 @@ class DirectoryRealm(Realm):
 
 @functools.cache
 def _threads(realm: str) -> ThreadPoolExecutor:
-    """Returns the threads of one realm."""
+    """Returns the realm's own thread pool."""
     return ThreadPoolExecutor(_AT_ONCE, thread_name_prefix=f"realm-{realm}")

@@ -22,7 +22,7 @@ class Directory:
     """The settings for connecting to a directory, and for finding its users and groups."""
 
     urls: tuple[str, ...]
-    """The servers, in the order in which they are asked."""
+    """The URLs of the servers, in the order in which they are tried."""
     domain: str = ""
     """Active Directory's domain. Users log in as ``name@domain``."""
     base: str = ""
@@ -34,7 +34,7 @@ class Directory:
     client_certificate: str = ""
     client_key: str = ""
     minimum_tls: str = ""
-    """The oldest permitted version, such as ``tlsv1_2``."""
+    """The oldest permitted TLS version, such as ``tlsv1_2``."""
     user_attribute: str = "uid"
     user_filter: str = ""
     group_base: str = ""
@@ -45,7 +45,7 @@ class Directory:
 
     @classmethod
     def of(cls, entry: RealmEntry, password: str = "") -> Directory:
-        """Returns the directory of a realm. Raises ``KvorumError`` if a setting is missing."""
+        """Build the settings from a realm's entry. Raises ``KvorumError`` if a required one is missing."""
         given = entry.options
         is_ad = entry.type == "ad"
         for name in ("server1", "domain") if is_ad else ("server1", "base_dn", "user_attr"):
@@ -96,7 +96,10 @@ def _host(text: str) -> str:
 
 
 def _filter(classes: str, more: str) -> str:
-    """Returns the LDAP filter (RFC 4515) for entries of one of the classes that also match ``more``."""
+    """Returns an LDAP filter (RFC 4515) for entries that have one of the object ``classes``.
+
+    ``more`` is an optional second filter that the entries must match too.
+    """
     either = "".join(f"(objectClass={name})" for name in split_list(classes))
     also = more if not more or more.startswith("(") else f"({more})"
     return f"(&(|{either}){also})"

@@ -57,10 +57,11 @@ def synchronize(
     options: SyncOptions,
     say: Callable[[str], None],
 ) -> None:
-    """Update ``draft`` to match the directory. ``say`` gets a line for each change.
+    """Update ``draft`` to match the users and groups that were ``found`` in the directory.
 
-    Raises ``KvorumError`` if the search found no users or no groups, and all existing ones would therefore
-    lose their entries or permissions. That points to a wrong base or filter.
+    ``say`` is called with a log line for each change. Raises ``KvorumError`` if the search found no users (or
+    no groups) and ``remove-vanished`` would therefore delete all existing ones or their permissions. Such a
+    result usually means that the base DN or the filter is wrong.
     """
     users, groups = found
     spellings = _spellings(draft, realm)
@@ -80,7 +81,7 @@ def synchronize(
 
 
 def _spellings(draft: Draft, realm: str) -> dict[str, str]:
-    """Returns the realm's existing users by their casefolded names. Empty if the realm is case-sensitive."""
+    """Maps casefolded user ids to the realm's existing user ids. Empty if the realm is case-sensitive."""
     if draft.realms.get(realm).flag("case-sensitive", True):
         return {}
     return {name.casefold(): name for name in draft.users.users if name.endswith(f"@{realm}")}

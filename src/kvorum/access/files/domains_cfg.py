@@ -1,7 +1,7 @@
 """domains.cfg: the realms, as sections ``type: name`` with indented ``key value`` lines.
 
-``pam`` and ``pve`` always exist. Lines that are not understood are preserved, and so are those that an edit
-does not affect.
+The realms ``pam`` and ``pve`` always exist. An edit rewrites only the lines that it affects, and preserves
+lines that the parser does not understand.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ class RealmConfig:
 
     realms: Mapping[str, RealmEntry]
     file: SectionFile = field(default=SectionFile(), compare=False, repr=False)
-    """The file that was read."""
+    """The sections as they were read, kept so that ``render`` can preserve unchanged lines."""
 
     @classmethod
     def parse(cls, text: str) -> RealmConfig:
@@ -112,12 +112,12 @@ class RealmConfig:
         return self.realms[name]
 
     def add(self, name: str, entry: RealmEntry) -> RealmConfig:
-        """Add a realm. At most one realm is the default."""
+        """Add a realm. If it is marked as the default, the previous default realm loses that flag."""
         added = replace(self, realms={**self.realms, name: replace(entry, options={})})
         return added.update(name, entry.options)
 
     def update(self, name: str, changes: Mapping[str, str], delete: tuple[str, ...] = ()) -> RealmConfig:
-        """Set or delete options of one realm. At most one realm is the default."""
+        """Set or delete options of one realm. Setting ``default`` clears that option in all other realms."""
         entry = self.get(name)
         options = {key: value for key, value in entry.options.items() if key not in delete} | dict(changes)
         realms = dict(self.realms)
@@ -142,7 +142,11 @@ def _not_default(realm: RealmEntry) -> RealmEntry:
 
 
 def _counting(file: SectionFile) -> dict[str, Section]:
-    """Returns the valid sections: the first of each name, and built-in realms only with their own type."""
+    """Returns the sections that take effect, by realm name.
+
+    If a name occurs twice, the first section wins. A section is ignored if its name is invalid, or if it
+    gives ``pam`` or ``pve`` another type.
+    """
     found: dict[str, Section] = {}
     for section in file.sections:
         if _NAME.fullmatch(section.id) and BUILT_IN.keys().isdisjoint({section.id} - {section.type}):

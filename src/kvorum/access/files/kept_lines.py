@@ -21,7 +21,7 @@ class KeptLine(Generic[K]):
 
     raw: str
     records: Mapping[K, str] = field(default_factory=dict)
-    """The records in this line, by key, each with its rendered text at the time it was read."""
+    """Maps the key of each record in this line to the record's rendered text when the file was read."""
 
 
 def merged(
@@ -30,10 +30,11 @@ def merged(
     write: Callable[[Iterable[K]], Iterable[str]],
     kind: Callable[[K], str],
 ) -> str:
-    """Returns the text of the file with these records.
+    """Returns the text of a file that contains ``records``, reusing the unchanged lines in ``kept``.
 
-    ``write`` renders the records with the given keys as lines. A new record is added after the last line of
-    its ``kind``.
+    ``records`` maps each record's key to its rendered text. ``write`` renders the records with the given keys
+    as lines. ``kind`` returns the kind of a record; a new record is added after the last line of the same
+    kind.
     """
     groups: list[list[str]] = []
     last: dict[str, int] = {}
@@ -63,5 +64,5 @@ def merged(
 
 
 def _closed(lines: list[str], end: str) -> list[str]:
-    """Returns the lines, each with its newline. Only the last line may have none."""
+    """Returns the lines with ``end`` appended to each one that lacks a newline, except the last."""
     return [line if line.endswith("\n") else line + end for line in lines[:-1]] + lines[-1:]

@@ -1,6 +1,7 @@
 """Validates the names of users, groups, roles, pools and realms.
 
-Each function returns the name, or raises ``ValueError`` with a sentence.
+Each validator returns the name if it is valid, and otherwise raises ``ValueError`` with a message for the
+user.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from kvorum.interface import Form, split_list
 
 MAX_NAME = 64
 MAX_NUMBER = 10**15 - 1
-"""The largest number in user.cfg."""
+"""The largest value that a numeric field in user.cfg may have."""
 
 _REALM = re.compile(r"[A-Za-z][A-Za-z0-9.\-_]+")
 _USER = re.compile(r"[^\s:/!@\x00-\x1f\x7f][^\s:/!\x00-\x1f\x7f]*")
@@ -28,12 +29,12 @@ EMAIL = r"[^\s@:]+@[^\s@:]+"
 _EMAIL = re.compile(EMAIL)
 
 AREAS = ("access", "mapping", "nodes", "pool", "sdn", "storage", "vms")
-"""The first parts of all paths on which permissions can be granted."""
+"""The top-level components of ACL paths, such as ``vms`` in ``/vms/100``."""
 ACL_PATH = rf"/(?:(?:{'|'.join(AREAS)})(?:/[A-Za-z0-9.\-_@:+!]+)*)?"
 
 
 def user_id(text: str) -> str:
-    """A user: ``name@realm``."""
+    """Validate a user id, ``name@realm``."""
     name, at, realm = text.rpartition("@")
     if not at or len(text) > MAX_NAME or not _USER.fullmatch(name) or not _REALM.fullmatch(realm):
         raise ValueError(
@@ -44,7 +45,7 @@ def user_id(text: str) -> str:
 
 
 def token_id(text: str) -> str:
-    """The full id of a token: ``name@realm!token``."""
+    """Validate the full id of a token, ``name@realm!token``."""
     user, mark, token = text.partition("!")
     if not mark:
         raise ValueError(f"value '{text}' does not look like a token: write name@realm!token")
@@ -54,29 +55,29 @@ def token_id(text: str) -> str:
 
 
 def token_name(text: str) -> str:
-    """The part of a token's id after the ``!``."""
+    """Validate a token's name, which is the part of its id after the ``!``."""
     return _checked(_TOKEN, text, "token", "start with a letter; use letters, digits, '.', '-', '_'")
 
 
 def realm(text: str) -> str:
-    """The name of a realm."""
+    """Validate the name of a realm."""
     return _checked(
         _REALM, text, "realm", "start with a letter; use at least two letters, digits, '.', '-', '_'"
     )
 
 
 def group(text: str) -> str:
-    """The name of a group."""
+    """Validate the name of a group."""
     return _checked(_NAME, text, "group", "use letters, digits, '.', '-', '_'")
 
 
 def role(text: str) -> str:
-    """The name of a role."""
+    """Validate the name of a role."""
     return _checked(_NAME, text, "role", "use letters, digits, '.', '-', '_'")
 
 
 def pool(text: str) -> str:
-    """The name of a pool, which can be nested up to three levels: ``a/b/c``."""
+    """Validate the name of a pool. Pools can be nested up to three levels: ``a/b/c``."""
     parts = text.split("/")
     if len(parts) > 3 or any(part in (".", "..") for part in parts):
         raise ValueError(f"'{text}' is not a pool name: pools can have at most three levels, and no '..'")
@@ -86,7 +87,7 @@ def pool(text: str) -> str:
 
 
 def acl_path(text: str) -> str:
-    """A path on which permissions can be granted, normalized: ``/vms/100``."""
+    """Validate an ACL path, and return it without extra slashes, such as ``/vms/100``."""
     path = "/" + "/".join(part for part in text.split("/") if part)
     parts = path.split("/")[1:]
     known = path == "/" or parts[0] in AREAS
@@ -98,7 +99,7 @@ def acl_path(text: str) -> str:
 
 
 def email(text: str) -> str:
-    """An e-mail address, or an empty string."""
+    """Validate an e-mail address. An empty string is accepted too."""
     if text and (not _EMAIL.fullmatch(text) or not text.isprintable()):
         raise ValueError(f"value '{text}' does not look like a valid email address")
     return text
@@ -119,10 +120,10 @@ PoolName = Annotated[str, AfterValidator(pool), Form(f"{NAME}(?:/{NAME}){{0,2}}"
 
 
 def each(text: str | None) -> tuple[str, ...]:
-    """Returns the values of a ``-list`` parameter without duplicates."""
+    """Split a list parameter such as ``a,b,c`` into its values, and drop duplicates."""
     return tuple(dict.fromkeys(split_list(text or "")))
 
 
 def fits_in_list(name: str) -> bool:
-    """Returns whether a name can be in a list, such as a group's members, without being read as several."""
+    """Returns whether a name is free of list separators, so that it can be in a group's member list."""
     return each(name) == (name,)

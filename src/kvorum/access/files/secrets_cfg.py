@@ -1,8 +1,9 @@
 """The files with hashed secrets: priv/shadow.cfg (``user:hash:``) and priv/token.cfg (``id hash``).
 
-Passwords, which people choose, are hashed with argon2id (RFC 9106). The secrets of tokens have 122 random
-bits, for which SHA-256 is enough. A bare UUID as a token's secret, as in imported files, is supported, too.
-Lines that are not understood are preserved, and so are those that an edit does not affect.
+Passwords are hashed with argon2id (RFC 9106), because people choose them and they may be guessable. A token's
+secret has 122 random bits, so SHA-256 is enough. An unhashed UUID, as in imported files, is also accepted as
+a token's secret. An edit rewrites only the lines that it affects, and preserves lines that the parser does
+not understand.
 """
 
 from __future__ import annotations
@@ -24,15 +25,15 @@ _HASHED = "$sha256$"
 
 @dataclass(frozen=True, slots=True)
 class _SecretFile:
-    """Names with their hashed secrets."""
+    """The base class of the files that map names to hashed secrets."""
 
     secrets: Mapping[str, str] = field(default_factory=dict, repr=False)
     others: tuple[str, ...] = field(default=(), repr=False)
     source: tuple[KeptLine[str], ...] = field(default=(), compare=False, repr=False)
-    """The file that was read."""
+    """The lines as they were read, kept so that rendering can preserve the unchanged ones."""
 
     def put(self, name: str, kept: str) -> Self:
-        """Returns a copy with this entry."""
+        """Returns a copy in which ``name`` has the hashed secret ``kept``."""
         return replace(self, secrets={**self.secrets, name: kept})
 
     def without(self, *names: str) -> Self:
@@ -43,7 +44,7 @@ class _SecretFile:
     def _read(cls, text: str, record: Callable[[str], tuple[str, str] | None]) -> Self:
         """Parse a file.
 
-        ``record`` splits a line into name and secret, or returns ``None`` if it is invalid.
+        ``record`` splits a line into name and secret, or returns ``None`` if the line is invalid.
         """
         secrets: dict[str, str] = {}
         others: list[str] = []
@@ -114,5 +115,5 @@ class TokenSecrets(_SecretFile):
 
 
 def hashed(secret: str) -> str:
-    """Returns the hash of a token's secret for the file."""
+    """Returns the hash of a token's secret, in the form that token.cfg stores."""
     return _HASHED + hashlib.sha256(secret.encode("utf-8", "surrogatepass")).hexdigest()

@@ -44,8 +44,10 @@ class SecurityKey:
     description: str
     created: int
     credential: str = ""
-    """The attested credential data (id and public key) in base64. It is empty if another product registered
-    the key, which then can't be used."""
+    """The key's attested credential data (id and public key) in base64.
+
+    This is empty if another product registered the key. Such a key can't be used.
+    """
     enable: bool = True
     counter: int = 0
     """The key's signature counter at its last use. Many keys always send 0."""
@@ -56,7 +58,7 @@ class SecurityKey:
 
 @dataclass(frozen=True, slots=True)
 class Recovery:
-    """Recovery keys, hashed. Each can be used once and is then ``None``."""
+    """The hashes of a user's recovery keys. A key works once; its entry then becomes ``None``."""
 
     created: int
     entries: tuple[str | None, ...] = field(repr=False)
@@ -71,8 +73,11 @@ class UserFactors:
     webauthn: tuple[SecurityKey, ...] = ()
     recovery: Recovery | None = None
     locked: bool = False
-    """Whether there were too many wrong one-time passwords. Then only a recovery key is accepted, until an
-    administrator unlocks them."""
+    """Whether the user's one-time passwords are locked after too many wrong codes.
+
+    The lock lasts until the user logs in with a recovery key or an administrator removes it. Security keys
+    still work.
+    """
     more: Mapping[str, Any] = field(default_factory=dict, repr=False)
 
     @property
@@ -83,7 +88,7 @@ class UserFactors:
 
     @property
     def entries(self) -> tuple[TotpFactor | SecurityKey, ...]:
-        """All factors with an id of their own."""
+        """The user's TOTP generators and security keys. Unlike recovery keys, each of them has its own id."""
         return (*self.totp, *self.webauthn)
 
     @property
@@ -103,7 +108,8 @@ class TfaConfig:
     def parse(cls, text: str) -> TfaConfig:
         """Parse the text of the file.
 
-        Raises ``KvorumError`` if it is invalid, so that no factor is skipped.
+        Raises ``KvorumError`` if the text is invalid. Ignoring the error would let users log in without their
+        second factor.
         """
         if not text.strip():
             return cls()
@@ -124,7 +130,7 @@ class TfaConfig:
         return self.users.get(user, UserFactors())
 
     def put(self, user: str, factors: UserFactors) -> TfaConfig:
-        """Replace the factors of a user. A user without factors is removed."""
+        """Replace the factors of a user. If no factor is left, the user's entry is removed."""
         users = {**self.users, user: factors}
         if factors == UserFactors():
             del users[user]

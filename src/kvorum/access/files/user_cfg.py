@@ -11,9 +11,9 @@ Texts are percent-encoded if they contain a colon, a per cent sign or anything b
 
 Content that this version does not understand is preserved. A line that has an unknown kind, is invalid or
 repeats a name has no effect; it is kept in ``UserConfig.others`` and reported in ``UserConfig.problems``.
-Additional fields are kept after the known ones. An invalid name in a list has no effect, and the other names
-still count; only in a pool's line does it make the whole line invalid. An edit rewrites only the lines that
-it affects.
+Additional fields are kept after the known ones. An invalid name in a list is ignored, and the other names
+still count. Pools are the exception: an invalid member makes the whole line invalid. An edit rewrites only
+the lines that it affects.
 """
 
 from __future__ import annotations
@@ -44,7 +44,11 @@ class Token:
     expire: int = 0
     """The expiry time in Unix seconds, or 0 if the token expires with its user."""
     privsep: bool = True
-    """Privilege separation: whether the token has only its own permissions, limited to those of its user."""
+    """Whether the token has privilege separation.
+
+    If so, the token has only the permissions that are granted both to it and to its user. Otherwise, it has
+    all permissions of its user.
+    """
     comment: str = ""
     more: tuple[str, ...] = ()
 
@@ -67,7 +71,7 @@ class User:
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """Users who get permissions together."""
+    """A group of users. Permissions granted to the group apply to all its members."""
 
     users: frozenset[str] = frozenset()
     comment: str = ""
@@ -76,7 +80,7 @@ class Group:
 
 @dataclass(frozen=True, slots=True)
 class Pool:
-    """Guests and storages with common permissions."""
+    """A pool of guests and storages. Permissions granted on the pool apply to all its members."""
 
     comment: str = ""
     vms: frozenset[int] = frozenset()
@@ -114,14 +118,14 @@ class UserConfig:
     groups: Mapping[str, Group] = field(default_factory=dict)
     pools: Mapping[str, Pool] = field(default_factory=dict)
     roles: Mapping[str, Role] = field(default_factory=dict)
-    """The roles made by administrators. ``rights.roles`` has the built-in ones."""
+    """The roles that administrators have created. The built-in roles are defined in ``rights.roles``."""
     grants: frozenset[Grant] = frozenset()
     others: tuple[str, ...] = ()
-    """The lines that are not understood, unchanged."""
+    """The original text of the lines that the parser did not understand."""
     problems: tuple[Problem, ...] = field(default=(), compare=False)
-    """The reason for each line that is not understood. Comments are not reported."""
+    """An explanation for each line that the parser did not understand. Comment lines are not reported."""
     source: tuple[KeptLine[_Key], ...] = field(default=(), compare=False, repr=False)
-    """The file that was read."""
+    """The lines as they were read, kept so that ``render`` can preserve the unchanged ones."""
 
     @classmethod
     def parse(cls, text: str) -> UserConfig:
@@ -149,7 +153,7 @@ class UserConfig:
         return "\n".join("".join(f"{line}\n" for line in block) for block in blocks if block)
 
     def _records(self) -> dict[_Key, str]:
-        """Returns the lines of everything except the access control list."""
+        """Maps the key of each user, token, group, pool and role to its rendered line."""
         found: dict[_Key, str] = {}
         for name, user in sorted(self.users.items()):
             found["user", name] = _user_line(name, user)
@@ -196,7 +200,7 @@ def _role_line(name: str, role: Role) -> str:
 
 
 def _grant_lines(grants: Iterable[Grant]) -> list[str]:
-    """Returns the access control list by path. Users with the same roles on a path share a line."""
+    """Returns the ``acl:`` lines, sorted by path. Users with the same roles on a path share a line."""
     roles: dict[tuple[str, str, bool], list[str]] = {}
     for grant in sorted(grants):
         roles.setdefault((grant.path, grant.who, grant.propagate), []).append(grant.role)
@@ -218,11 +222,11 @@ def _percent(character: str) -> str:
 
 
 class _Broken(ValueError):
-    """A line is not understood. The message says why."""
+    """Raised for a line that can't be parsed. The message says why."""
 
 
 class _Again(_Broken):
-    """A line repeats an earlier one. It is removed or changed together with that one."""
+    """Raised for a line that repeats an earlier record. An edit changes or removes both lines together."""
 
     def __init__(self, cause: str, keys: Iterable[_Key]) -> None:
         super().__init__(cause)
@@ -318,7 +322,7 @@ class _Reader:
 
 
 class _Fields:
-    """The fields of a line in order. Missing ones are empty."""
+    """Reads the fields of a line one after another. Missing fields are read as empty."""
 
     def __init__(self, fields: list[str]) -> None:
         self._fields = fields

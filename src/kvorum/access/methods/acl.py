@@ -46,7 +46,7 @@ class AclChange(Parameters):
 
 
 class AclRow(TypedDict):
-    """One entry of the list."""
+    """One entry of the access control list."""
 
     path: str
     type: str
@@ -94,7 +94,10 @@ async def update_acl(ctx: Context, p: AclChange) -> None:
 
 
 def _checked(p: AclChange) -> tuple[str, tuple[str, ...], tuple[str, ...]]:
-    """Returns the path, the users, tokens and ``@groups``, and the roles. Raises ``ParameterError``."""
+    """Validate the parameters, and return the path, the grantees and the roles.
+
+    A grantee is a user, a token or ``@group``. Raises ``ParameterError`` for invalid values.
+    """
     wrong: dict[str, str] = {}
     path = p.path
     try:
@@ -121,7 +124,10 @@ def _checked(p: AclChange) -> tuple[str, tuple[str, ...], tuple[str, ...]]:
 def _require_no_more_than_own(
     ctx: Context, config: UserConfig, path: str, roles: tuple[str, ...], p: AclChange
 ) -> None:
-    """Raise ``PermissionDenied`` if a caller without Permissions.Modify would grant more than it has."""
+    """Raise ``PermissionDenied`` if the roles include privileges that the caller does not have on ``path``.
+
+    A caller with Permissions.Modify on the path is exempt from this check.
+    """
     if ctx.allowed(path, "Permissions.Modify"):
         return
     known = all_roles(config)

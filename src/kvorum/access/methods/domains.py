@@ -44,7 +44,7 @@ _ALLOCATE = Privilege("/access/realm", "Realm.Allocate")
 
 
 class Domain(TypedDict):
-    """A realm in the list of the login dialog."""
+    """A realm as the login dialog lists it."""
 
     realm: str
     type: str
@@ -90,7 +90,7 @@ async def list_realms(ctx: Context, p: NoParameters) -> list[Domain]:
     commands=(Command("pveum realm add", "realm"),),
 )
 async def create_realm(ctx: Context, p: NewRealm) -> None:
-    """Add an authentication server. Its connection is encrypted unless 'mode' says otherwise."""
+    """Add an authentication server. Connections to LDAP and AD are encrypted by default; see 'mode'."""
     if p.type in BUILT_IN:
         raise ParameterError(
             {"type": f"the realm '{p.type}' is built in; there can't be a second one of this type"}
@@ -119,7 +119,7 @@ async def create_realm(ctx: Context, p: NewRealm) -> None:
 
 
 async def _check(p: RealmSettings, entry: RealmEntry, password: str) -> None:
-    """Check that the settings are consistent and, with ``check-connection``, that they work."""
+    """Validate a realm's settings. With ``check-connection``, also test the connection to its server."""
     if entry.type == "openid":
         require_safe(entry.options["issuer-url"])
         if p.check_connection:

@@ -25,7 +25,7 @@ class GroupSettings(GroupPath):
 
 
 class GroupRow(TypedDict):
-    """A group in the list."""
+    """A row of the group list."""
 
     groupid: str
     comment: NotRequired[str]

@@ -78,7 +78,10 @@ log = logging.getLogger(__name__)
 
 
 class Ticket(TypedDict):
-    """The answer to a login. With ``NeedTFA``, the ticket is a challenge and gives no access yet."""
+    """The response to a login.
+
+    If ``NeedTFA`` is set, the ticket gives no access yet: it is the challenge for the second factor.
+    """
 
     username: str
     ticket: str
@@ -166,7 +169,11 @@ async def login(ctx: Context, p: Login) -> Ticket:
 
 
 def logged_in(ctx: Context, user: str, challenge: str | None) -> Ticket:
-    """Returns the answer to a login. With ``challenge``, its ticket only asks for the second factor."""
+    """Returns the response to a login.
+
+    With ``challenge``, the response contains a challenge ticket for the second factor instead of a login
+    ticket.
+    """
     authentication = ctx.service(Authentication)
     if challenge is not None:
         ticket, csrf = authentication.challenge(user, challenge)
@@ -182,7 +189,7 @@ def logged_in(ctx: Context, user: str, challenge: str | None) -> Ticket:
 
 
 def note_failure(ctx: Context, user: str) -> None:
-    """Record a failed login, also in the journal, where fail2ban reads it."""
+    """Record a failed login in the cluster log and in the journal, where fail2ban can read it."""
     address = ctx.identity.address or "localhost"
     text = f"authentication failure; rhost={address} user={user} msg=authentication failure"
     _note(ctx, user, text, Severity.WARNING)
@@ -190,7 +197,7 @@ def note_failure(ctx: Context, user: str) -> None:
 
 
 def note_success(ctx: Context, user: str) -> None:
-    """Record a login."""
+    """Record a successful login in the cluster log."""
     _note(ctx, user, f"successful auth for user '{user}'", Severity.INFO)
 
 
@@ -201,10 +208,10 @@ def _note(ctx: Context, user: str, text: str, severity: Severity) -> None:
 
 
 async def _check(ctx: Context, user: str, p: Login) -> str | None:
-    """Check the password, a valid ticket of the same user (a renewal), or the answer to a challenge.
+    """Check a login's credentials. Returns the challenge if a second factor is still needed, else ``None``.
 
-    Root's ticket from before this node joined or left a cluster is accepted instead of the password. Returns
-    the challenge if a second factor is still needed.
+    ``p.password`` is the password, a valid ticket of the same user (for a renewal), or the answer to a
+    second-factor challenge. Root may also send a ticket from before this node joined or left a cluster.
     """
     authentication, factor = ctx.service(Authentication), ctx.service(SecondFactor)
     if p.tfa_challenge:
@@ -293,9 +300,10 @@ async def logout(ctx: Context, p: OneUser) -> None:
 
 
 async def confirm(ctx: Context, password: str | None, parameter: str = "password") -> None:
-    """Check the caller's own password before a change that would be useful to someone with a stolen ticket.
+    """Confirm a sensitive change with the caller's own password, so that a stolen ticket is not enough.
 
-    ``root@pam`` needs no password. Raises ``AuthenticationError``, and ``ParameterError`` if none was given.
+    ``root@pam`` needs no password. Raises ``AuthenticationError`` if the password is wrong, and
+    ``ParameterError`` if none was given.
     """
     if ctx.identity.user == ROOT:
         return

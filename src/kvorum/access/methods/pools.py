@@ -129,9 +129,9 @@ def _members(p: ChangedPool) -> tuple[tuple[int, ...], tuple[str, ...]]:
 def _require_rights_on_members(
     ctx: Context, draft: Draft, pool: str, vms: tuple[int, ...], storages: tuple[str, ...]
 ) -> None:
-    """Raise ``PermissionDenied`` unless the caller may grant permissions on all these members.
+    """Raise ``PermissionDenied`` unless the caller may grant permissions on all these guests and storages.
 
-    This is needed because the permissions on a pool also apply to its members.
+    The check is needed because the permissions on a pool also apply to its members.
     """
     the_pool(draft.users, pool)
     wanted = [(f"/vms/{vmid}", "VM.Allocate") for vmid in vms]

@@ -28,9 +28,9 @@ SETTINGS = {
     "ad": _DIRECTORY | {"domain"},
     "openid": _OPENID,
 }
-"""The settings that domains.cfg has for each kind of realm."""
+"""Maps each realm type to the settings that domains.cfg stores for it."""
 SECRETS = {"password": ("ldap", "ad"), "client-key": ("openid",)}
-"""Parameters that are stored in priv/ instead of domains.cfg, with the realm types that have them."""
+"""Maps each secret parameter to the realm types that use it. Secrets go to priv/, not to domains.cfg."""
 REQUIRED = {
     "ldap": ("server1", "base_dn", "user_attr"),
     "ad": ("server1", "domain"),
@@ -185,7 +185,7 @@ class RealmSettings(RealmPath):
         return self.password or self.client_key
 
     def given(self, kind: str) -> dict[str, str]:
-        """Returns the given settings in the format of the file, without secrets.
+        """Returns the given settings in the format of domains.cfg, without secrets.
 
         Raises ``ParameterError`` for settings that a realm of this type does not have.
         """

@@ -46,7 +46,7 @@ class ChangedRole(NewRole):
 
 
 class RoleRow(TypedDict):
-    """A role in the list. ``special`` means built-in."""
+    """A row of the role list. ``special`` is true for a built-in role."""
 
     roleid: str
     privs: str

@@ -99,7 +99,7 @@ class RemovedFactor(FactorPath):
 
 
 class Factor(TypedDict):
-    """A factor without its secret."""
+    """A second factor as the API shows it, without its secret."""
 
     id: str
     type: str

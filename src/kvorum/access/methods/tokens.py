@@ -40,7 +40,7 @@ class NewToken(TokenPath):
     )
 
     def given(self) -> dict[str, object]:
-        """Returns the attributes that were given."""
+        """Returns the token attributes that the request sets, by name."""
         found = {name: getattr(self, name) for name in ("comment", "expire", "privsep")}
         return {name: value for name, value in found.items() if value is not None}
 
@@ -143,7 +143,7 @@ async def delete_token(ctx: Context, p: TokenPath) -> None:
 def _refuse_own_token(ctx: Context, user: str) -> None:
     """Raise ``PermissionDenied`` if the caller is a token of ``user``.
 
-    Otherwise, it could escape its privilege separation and its expiry.
+    Otherwise, a token could lift its own privilege separation or expiry, or create a token that has neither.
     """
     if ctx.identity.token is not None and ctx.identity.user == user:
         raise PermissionDenied(f"a token can't create or change tokens of its own user; log in as '{user}'")

@@ -73,7 +73,7 @@ class UserSettings(UserPath):
     lastname: Text | None = Field(None, max_length=1024, description="Last name.")
 
     def given(self) -> dict[str, object]:
-        """Returns the attributes that were given."""
+        """Returns the user attributes that the request sets, by name."""
         plain = ("comment", "email", "enable", "expire", "firstname", "keys", "lastname")
         return {name: value for name in plain if (value := getattr(self, name)) is not None}
 
@@ -94,7 +94,7 @@ class ChangedUser(UserSettings):
 
 
 class TokenRow(TypedDict):
-    """A token in a list."""
+    """A row of the token list."""
 
     tokenid: str
     comment: NotRequired[str]
@@ -103,7 +103,7 @@ class TokenRow(TypedDict):
 
 
 class UserRow(TypedDict):
-    """A user in the list."""
+    """A row of the user list."""
 
     userid: str
     enable: bool
@@ -128,14 +128,14 @@ def require_root_for_root(ctx: Context, user: str) -> None:
 
 
 def token_row(name: str, token: Token) -> TokenRow:
-    """Returns a token's row for lists."""
+    """Returns a token's row for the token list."""
     row = TokenRow(tokenid=name, expire=token.expire, privsep=token.privsep)
     return {**row, "comment": token.comment} if token.comment else row
 
 
 @method("GET", "/access/users", permission=LoggedIn(), protected=True, commands=(Command("pveum user list"),))
 async def list_users(ctx: Context, p: UserFilter) -> list[UserRow]:
-    """List the users in groups that the caller may manage or audit, and the caller itself."""
+    """List the caller and all users in the groups that the caller may manage or audit."""
     config, realms, factors = read_users(ctx.store), read_realms(ctx.store), read_factors(ctx.store)
     whole = _may_see(ctx, "/access/groups")
     visible = frozenset(group for group in config.groups if _may_see(ctx, f"/access/groups/{group}"))

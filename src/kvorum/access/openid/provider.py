@@ -48,7 +48,7 @@ class Providers:
 
 @dataclass(frozen=True, slots=True)
 class Provider:
-    """The provider of one realm."""
+    """The client for one realm's OpenID Connect provider."""
 
     entry: RealmEntry
     secret: str = field(repr=False)
@@ -118,9 +118,9 @@ def require_safe(url: str) -> None:
 
 
 def verified(token: str, keys: Mapping[str, Any], issuer: str, client: str, nonce: str) -> dict[str, Any]:
-    """Returns the claims of an ID token, if the provider made it for this login.
+    """Verify an ID token, and return its claims.
 
-    Raises ``AuthenticationError`` otherwise.
+    Raises ``AuthenticationError`` unless the provider issued the token for this login.
     """
     from joserfc import jwt
     from joserfc.errors import JoseError

@@ -1,4 +1,4 @@
-"""Keeps the data about a login while the user is at the provider.
+"""Carries the data of a pending login while the user authenticates at the provider.
 
 The data is encrypted and sent as the request's ``state`` parameter. So any node can finish the login, and
 nothing is stored.
@@ -41,12 +41,15 @@ class Attempt(msgspec.Struct, frozen=True):
 
 
 def seal(key: bytes, attempt: Attempt, now: float) -> str:
-    """Returns the ``state`` for an attempt."""
+    """Encrypt an attempt, and return it as the ``state`` parameter."""
     return _cipher(key).encrypt_at_time(msgspec.msgpack.encode(attempt), int(now)).decode()
 
 
 def unseal(key: bytes, state: str, now: float) -> Attempt:
-    """Returns the attempt. Raises ``AuthenticationError`` if the state is not ours, or too old."""
+    """Decrypt a ``state`` parameter, and return the attempt in it.
+
+    Raises ``AuthenticationError`` if the state was not encrypted with ``key`` or is too old.
+    """
     try:
         data = _cipher(key).decrypt_at_time(state.encode("utf-8", "replace"), LIFETIME_S, int(now))
         return msgspec.msgpack.decode(data, type=Attempt)

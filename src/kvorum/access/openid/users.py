@@ -17,7 +17,10 @@ _CLAIMS = {"subject": "sub", "username": "preferred_username", "upn": "upn"}
 
 
 def user_of(realm: str, entry: RealmEntry, claims: Mapping[str, Any]) -> str:
-    """Returns the id of the user. Raises ``AuthenticationError`` if the claims name none."""
+    """Returns the user id (``name@realm``) for the provider's claims.
+
+    Raises ``AuthenticationError`` if the claims contain no valid user name.
+    """
     wanted = entry.options.get("username-claim", "subject")
     claim = _CLAIMS.get(wanted, wanted)
     name = claims.get(claim)
@@ -34,7 +37,11 @@ def user_of(realm: str, entry: RealmEntry, claims: Mapping[str, Any]) -> str:
 
 
 def welcome(draft: Draft, realm: str, entry: RealmEntry, user: str, claims: Mapping[str, Any]) -> None:
-    """Create an unknown user if the realm has ``autocreate``, and apply the groups in the claims."""
+    """Update user.cfg for a user who has logged in at the provider.
+
+    An unknown user is created if the realm has ``autocreate``, and refused otherwise. The user's group
+    memberships are then updated from the claims.
+    """
     options = entry.options
     if user not in draft.users.users:
         if not entry.flag("autocreate"):

@@ -1,4 +1,4 @@
-"""Evaluates the permissions of a user or token on a path, by user.cfg. Pure; results are cached.
+"""Evaluates the permissions of a user or token on a path from user.cfg. Pure; results are cached.
 
 The rules (the admin guide's chapter on user management):
 
@@ -25,7 +25,7 @@ from kvorum.access.rights.roles import NO_ACCESS, all_roles
 from kvorum.interface import ROOT
 
 Privileges = Mapping[str, bool]
-"""The privileges on a path, with ``True`` for those that propagate to the paths below."""
+"""Maps each privilege held on a path to whether it propagates to the paths below."""
 
 NOTHING: Privileges = MappingProxyType({})
 EVERYTHING: Privileges = MappingProxyType(dict.fromkeys(sorted(PRIVILEGES), True))
@@ -79,7 +79,7 @@ class Permissions:
 
 @dataclass(slots=True)
 class _Level:
-    """The grants on one path itself."""
+    """The ACL entries set directly on one path: the user's own, and those of the user's groups."""
 
     own: list[Grant] = field(default_factory=list)
     groups: list[Grant] = field(default_factory=list)
@@ -93,7 +93,7 @@ class _Level:
 
 @dataclass(slots=True)
 class _Found:
-    """The privileges on a path, before those of pools and the limits of a token are applied."""
+    """The privileges on a path, before pool permissions are added and a token's limits are applied."""
 
     privileges: Privileges = field(default_factory=lambda: NOTHING)
     cancelled: bool = False
@@ -101,7 +101,7 @@ class _Found:
 
 
 class Principal:
-    """One user or token with its permissions. Without arguments, it has none."""
+    """The permissions of one user or token. ``Principal()`` without arguments has no permissions."""
 
     def __init__(
         self,
@@ -116,7 +116,7 @@ class Principal:
         self._pools = pools or {}
         self._everything = everything
         self.limit: Principal | None = None
-        """The owner of a token with privilege separation."""
+        """For a token with privilege separation, the user whose permissions limit those of the token."""
         self._inherited: dict[str, _Found] = {}
         self._known: dict[str, Privileges] = {}
 
@@ -214,7 +214,7 @@ def _parent(path: str) -> str:
 
 
 def _pools_by_member(config: UserConfig) -> Mapping[str, frozenset[str]]:
-    """Returns the pools of each guest and storage, by the object's path."""
+    """Maps the ACL path of each guest and storage, such as ``/vms/100``, to the names of its pools."""
     pools: dict[str, frozenset[str]] = {}
     for name, pool in config.pools.items():
         paths = [f"/vms/{vmid}" for vmid in pool.vms] + [f"/storage/{storage}" for storage in pool.storages]

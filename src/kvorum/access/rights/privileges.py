@@ -1,4 +1,4 @@
-"""All privileges, by the areas of the web page that use them."""
+"""All privileges, grouped by the areas of the web page that use them."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ AREAS: Mapping[str, tuple[str, tuple[str, ...]]] = {
     "sdn": ("/sdn", _SDN),
     "mapping": ("/mapping", _MAPPING),
 }
-"""The ACL path and the privileges of each area.
+"""Maps each area of the web page to its ACL path and its privileges.
 
-The answer to a login lists those that the user has, so that the web page knows what to offer.
+A login response lists which of these privileges the user has, so that the web page knows what to offer.
 """

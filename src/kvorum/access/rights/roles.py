@@ -26,7 +26,7 @@ _SYSTEM_ONLY = frozenset(
         "Permissions.Modify",
     )
 )
-"""Privileges to change the system itself, or permissions. Only Administrator has them."""
+"""The privileges that change the system or permissions. Administrator is the only built-in role with them."""
 
 BUILT_IN: Mapping[str, frozenset[str]] = MappingProxyType(
     {
