@@ -37,7 +37,7 @@ def row(filename: str, pem: bytes) -> dict[str, object]:
 
 
 def check_pair(chain: bytes, key: bytes) -> None:
-    """Raise ``ParameterError`` unless the chain's first certificate belongs to the key."""
+    """Raise ``ParameterError`` unless the chain's first certificate matches the private key."""
     try:
         certificates = x509.load_pem_x509_certificates(chain)
     except ValueError:

@@ -16,7 +16,7 @@ from kvorum.interface.formats import IP_ADDRESS
 
 FILE = "datacenter.cfg"
 FOR_ALL = frozenset({"console", "consent-text", "description", "keyboard", "language", "tag-style"})
-"""The options that the web page needs for every user."""
+"""The options that every user may read, because the web page needs them."""
 NEXT_ID = (100, 1_000_000)
 
 _TRANSPORT = {"type": "secure|insecure", "network": "CIDR"}
@@ -63,7 +63,7 @@ _FORMATS: Mapping[str, tuple[str | None, Mapping[str, str]]] = {
     "user-tag-access": (None, {"user-allow": "none|list|existing|free", "user-allow-list": ""}),
     "webauthn": (None, {"allow-subdomains": "boolean", "id": "", "origin": "", "rp": ""}),
 }
-"""The default key of each property string, and the allowed values of its keys."""
+"""Maps each option that is a property string to its default key and the allowed values of its keys."""
 _WORDS = {
     "console": "applet|vv|html5|xtermjs",
     "fencing": "watchdog|hardware|both",
@@ -86,7 +86,7 @@ _MAC_PREFIX = re.compile(r"[0-9A-Fa-f][02468ACEace](?::[0-9A-Fa-f]{2}){0,4}:?")
 
 
 def check(key: str, text: str) -> str:
-    """Returns an option's text if it is valid in datacenter.cfg. Raises ``ValueError`` with a sentence."""
+    """Validate the value of the option ``key``, and return it. Raises ``ValueError`` if it is invalid."""
     if key in _WORDS:
         _check_value(key, text, _WORDS[key])
     elif key == "mac_prefix":
@@ -106,7 +106,7 @@ def check(key: str, text: str) -> str:
 
 
 def form(key: str) -> str:
-    """Returns a regular expression for an option's text."""
+    """Returns a regular expression that describes the valid values of the option ``key``."""
     if key in _WORDS:
         return _WORDS[key]
     if key == "mac_prefix":
@@ -152,7 +152,10 @@ def next_id_range(text: str) -> tuple[int, int]:
 
 
 def next_ids(text: str) -> tuple[int, int]:
-    """Returns the range of proposed VM ids in a datacenter.cfg, or the default if it has no valid one."""
+    """Returns the ``next-id`` range from the text of datacenter.cfg.
+
+    If the option is missing or invalid, the default range is returned.
+    """
     value = OptionsFile.parse(text).values.get("next-id", "")
     try:
         return next_id_range(value) if value else NEXT_ID

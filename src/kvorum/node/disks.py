@@ -1,6 +1,6 @@
 """This node's disks, from sysfs and udev's database.
 
-The kernel and a tmpfs hold these in memory, so a hanging or removed disk causes no delay.
+Both sources are in memory (in the kernel and on a tmpfs), so a hanging or removed disk causes no delay.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ def disks(
     udev: Path = UDEV,
     mounts: Path = MOUNTS,
 ) -> list[Row]:
-    """Returns a row for each disk by name, and with ``partitions`` also for each partition.
+    """Returns a row for each disk, sorted by name. With ``partitions``, each partition gets a row too.
 
     ``unused`` leaves out every disk that is in use.
     """
@@ -93,7 +93,7 @@ def _mounted(mounts: Path) -> set[str]:
 
 
 def _text(file: Path) -> str:
-    """Returns the text of a small file, or "" if it does not exist, such as after a disk's removal."""
+    """Returns the text of a small file, or "" if it can't be read, for example after a disk was removed."""
     try:
         return file.read_text(encoding="utf-8", errors="replace").strip()
     except OSError:

@@ -1,7 +1,7 @@
 """Reports errors in the cluster's files as soon as they are written.
 
-A file is accepted with errors, so that no work is lost. An invalid entry disables only itself. Each node logs
-the error to its journal, and one of them to the cluster log.
+The store accepts a file even if it has errors, so that no work is lost. An invalid entry does not affect the
+other entries. Each node logs the error to its journal, and one node also writes it to the cluster log.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ _CHECKS: Mapping[str, Callable[[str], Iterable[object]]] = {
 
 
 def problems(path: str, text: str) -> tuple[str, ...]:
-    """Returns a sentence for each error in a file, with the file's name and the number of the line."""
+    """Returns a message for each error in a file. Each message names the file and the line."""
     check = _CHECKS.get(path)
     if check is None and path.startswith("nodes/") and path == node_config.path(path.split("/")[1]):
         check = _options
@@ -60,7 +60,7 @@ def problems(path: str, text: str) -> tuple[str, ...]:
 async def watch(store: Store, tell: Callable[[str], None]) -> None:
     """Log the errors in the cluster's files, now and after each change.
 
-    On one node of the cluster, errors that a change introduces are also passed to ``tell``.
+    One node of the cluster also calls ``tell`` for each error that a change introduces.
     """
     known = {path: _of(path, store.read(path)) for path in _CHECKS}
     for sentences in known.values():

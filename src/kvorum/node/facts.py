@@ -46,7 +46,10 @@ class Sampler:
 
 
 def cpu_fraction(before: tuple[float, float], after: tuple[float, float]) -> float:
-    """Returns the busy fraction between two (busy, total) counts in seconds, or 0 if no time has passed."""
+    """Returns the fraction of time that the CPUs were busy between two samples, or 0 if no time passed.
+
+    Each sample is a pair of counters: busy seconds and total seconds.
+    """
     total = after[1] - before[1]
     return min(1.0, max(0.0, (after[0] - before[0]) / total)) if total > 0 else 0.0
 
@@ -108,7 +111,7 @@ def _waiting_and_total(times: psutil._ntuples.scputimes) -> tuple[float, float]:
 def _busy_and_total(times: psutil._ntuples.scputimes) -> tuple[float, float]:
     """Returns the busy and total seconds of all cores.
 
-    User time includes guests. Waiting for disks counts as idle.
+    The time of guests is part of the user time. Time spent waiting for I/O counts as idle.
     """
     total = times.user + times.nice + times.system + times.idle + times.iowait + times.irq + times.softirq
     total += times.steal
@@ -141,7 +144,10 @@ def _ksm_bytes() -> int:
 
 
 def _boot() -> dict[str, object]:
-    """Returns how the node has booted. The last byte of the EFI variable tells whether Secure Boot is on."""
+    """Returns the node's boot mode (EFI or legacy BIOS), and whether Secure Boot is on.
+
+    The last byte of the ``SecureBoot`` EFI variable holds that flag.
+    """
     if not _EFI.exists():
         return {"mode": "legacy-bios"}
     try:

@@ -1,6 +1,6 @@
 """This node's USB and PCI devices, from sysfs (Documentation/ABI/testing/sysfs-bus-usb, sysfs-bus-pci).
 
-These are small files in the kernel's memory. A device that is removed in the meantime is left out.
+Reading sysfs only touches the kernel's memory. A device that is removed during the scan is left out.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ Row = dict[str, object]
 
 SYSFS = Path("/sys")
 NAMES = (Path("/usr/share/misc/pci.ids"), Path("/usr/share/hwdata/pci.ids"))
-"""The vendor names from Debian's packages pci.ids and hwdata. Both are optional."""
+"""The files with PCI vendor and device names, from the optional Debian packages pci.ids and hwdata."""
 _USB = re.compile(r"(?P<bus>\d+)-(?P<port>\d+(?:\.\d+)*)")
 _ROOT_HUB = re.compile(r"usb(?P<bus>\d+)")
 _PCI = re.compile(r"[0-9a-f]{4,}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-7]")
 
 
 def usb_devices(sysfs: Path = SYSFS) -> list[Row]:
-    """Returns every USB device by bus and port, including hubs.
+    """Returns a row for each USB device, including hubs, sorted by bus and port.
 
     ``busnum`` and ``usbpath`` are the two parts of a guest's ``host=BUS-PORT``.
     """
@@ -56,7 +56,7 @@ def usb_devices(sysfs: Path = SYSFS) -> list[Row]:
 def pci_devices(
     hidden: Sequence[str], *, verbose: bool = True, sysfs: Path = SYSFS, names: Sequence[Path] = NAMES
 ) -> list[Row]:
-    """Returns the PCI devices by address.
+    """Returns a row for each PCI device, sorted by address.
 
     Devices whose class codes begin with one of ``hidden`` are left out (``06``: bridges). With ``verbose``,
     the rows have vendors and names, not only addresses.
@@ -98,7 +98,10 @@ def _pci_row(folder: Path, kind: str, verbose: bool, known: dict[str, str]) -> R
 
 @functools.lru_cache(maxsize=2)
 def _names(file: Path) -> dict[str, str]:
-    """Returns names by ``VENDOR`` and ``VENDORDEVICE`` in lower-case hex, from the format of pci.ids."""
+    """Parse a pci.ids file into a mapping from ids to vendor and device names.
+
+    A key is a vendor id, or a vendor id followed by a device id, in lower-case hex: ``8086``, ``80861237``.
+    """
     found: dict[str, str] = {}
     vendor = ""
     for line in file.read_text(encoding="utf-8", errors="replace").splitlines():

@@ -24,8 +24,10 @@ from kvorum.core.plain_text import ending, key_and_value, lines, readable
 
 MAX_BYTES = 16 << 20
 SERVERS = 3
-"""The number of name servers in resolv.conf that the system uses. Further ones are neither
-shown nor changed."""
+"""The maximum number of name servers that the resolver uses.
+
+Further entries in resolv.conf are neither shown nor changed.
+"""
 _SEARCH = ("search", "domain")
 
 
@@ -43,13 +45,13 @@ class Zone:
 
 
 class HostFiles:
-    """The files below one ``/etc``, and the time zones below ``/usr/share/zoneinfo``."""
+    """Reads and writes the system files below ``etc``. ``zones`` is the directory of the time zone data."""
 
     def __init__(self, etc: Path = Path("/etc"), zones: Path = Path("/usr/share/zoneinfo")) -> None:
         self.etc = etc
         self._zones = zones
         self.editing = asyncio.Lock()
-        """Held by an API method from reading a file until it has written it, so that no change is lost."""
+        """The lock that an API method holds while it reads and rewrites a file, so that no change is lost."""
 
     # Name servers
 
@@ -127,7 +129,9 @@ class HostFiles:
     # All files
 
     def read(self, name: str) -> str:
-        """Returns a file's text, or "" if it does not exist. ``write`` encodes it to the same bytes.
+        """Returns a file's text, or "" if it does not exist.
+
+        Bytes that are not valid UTF-8 are escaped in such a way that ``write`` restores them.
 
         Raises ``KvorumError`` if the file can't be read or is larger than ``MAX_BYTES``.
         """
@@ -186,7 +190,7 @@ class HostFiles:
 
 
 def digest(text: str) -> str:
-    """Returns the SHA-1 of a text in hex: the API's ``digest``. It is an optimistic lock, not a secret."""
+    """Returns the API's ``digest`` of a text: its SHA-1 in hex. It detects concurrent changes."""
     return hashlib.sha1(text.encode("utf-8", "surrogateescape"), usedforsecurity=False).hexdigest()
 
 
@@ -219,7 +223,7 @@ def _with_dns(text: str, search: str, servers: Sequence[str]) -> str:
 
 
 def _resolver_setting(line: str) -> tuple[str, str]:
-    """Returns a line's first word and its value, as the resolver reads it: an address ends at a comment."""
+    """Split a resolv.conf line into keyword and value. A comment after a name server's address is dropped."""
     word, value = key_and_value(line)
     return word, re.split(r"[\s;#]", value)[0] if word == "nameserver" else " ".join(value.split())
 

@@ -1,7 +1,7 @@
 """Parses, edits and renders /etc/network/interfaces without losing a line (interfaces(5)).
 
-Every line belongs to a ``Block``. An edit changes only lines of its interface. A comment directly above a
-stanza belongs to the stanza, and so does one that follows its options without a blank line.
+Every line belongs to a ``Block``. An edit changes only the lines of the edited interface. A comment directly
+above a stanza belongs to the stanza, and so does one that follows its options without a blank line.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ _OFTEN = frozenset({"address", "netmask"})
 
 
 class InterfacesError(ValueError):
-    """The file can't be changed as requested. The sentence says why."""
+    """The file can't be changed as requested. The message says why."""
 
 
 @dataclass(frozen=True, slots=True)
 class Block:
-    """A stanza. If ``word`` is empty, the block holds the lines before the file's first stanza instead.
+    """One stanza of the file. ``word`` is its keyword, such as ``iface`` or ``auto``.
 
-    All lines include their newlines.
+    A block with an empty ``word`` holds the lines before the first stanza. All lines include their newlines.
     """
 
     word: str
@@ -48,7 +48,7 @@ class Block:
 
     @property
     def iface(self) -> str:
-        """The name of the interface in an ``iface`` stanza, else ""."""
+        """The interface's name if this is an ``iface`` stanza, otherwise an empty string."""
         return self.words[0] if self.word == "iface" and self.words else ""
 
     @property
@@ -58,7 +58,7 @@ class Block:
 
     @property
     def method(self) -> str:
-        """``static``, ``manual``, ``dhcp``, …"""
+        """The address method of an ``iface`` stanza, such as ``static``, ``manual`` or ``dhcp``."""
         return self.words[2] if len(self.words) > 2 else "manual"
 
     @property
@@ -78,7 +78,7 @@ class Block:
 
 @dataclass(frozen=True, slots=True)
 class Interfaces:
-    """The whole file. It is immutable: an edit returns a new object."""
+    """The parsed content of /etc/network/interfaces. It is immutable: an edit returns a new object."""
 
     blocks: tuple[Block, ...]
     _stanzas: Mapping[str, tuple[Block, ...]] = field(init=False, compare=False, repr=False)
@@ -129,7 +129,7 @@ class Interfaces:
         return name in self._automatic
 
     def sources(self) -> tuple[str, ...]:
-        """Returns the files that this one includes. They are neither read nor changed here."""
+        """Returns the paths in the ``source`` and ``source-directory`` lines, without reading those files."""
         return tuple(
             " ".join(block.words) for block in self.blocks if block.word in ("source", "source-directory")
         )
@@ -137,7 +137,7 @@ class Interfaces:
     def without(self, name: str) -> Interfaces:
         """Remove an interface's stanzas and its entry in ``auto``.
 
-        Raises ``InterfacesError`` if it is unknown.
+        Raises ``InterfacesError`` if the interface has no stanza.
         """
         if not self.stanzas(name):
             raise InterfacesError(f"interface '{name}' is not configured in /etc/network/interfaces")
@@ -220,7 +220,7 @@ class Interfaces:
         return Interfaces((*blocks[:at], new, *blocks[at:]))
 
     def _drop(self, gone: Iterable[Block]) -> Interfaces:
-        """Remove blocks with their comments. Separate comments after them are preserved."""
+        """Remove blocks and their own comments. Free-standing comments after a block are preserved."""
         ids = {id(block) for block in gone}
         kept: list[Block] = []
         for block in self.blocks:
@@ -280,7 +280,7 @@ def _block(word: str, words: tuple[str, ...], above: list[str], found: list[str]
 
 
 def _directly_above(found: list[str]) -> list[str]:
-    """Remove the comment directly above a stanza from the lines before it, and return it."""
+    """Remove the comment lines at the end of ``found`` and return them; they belong to the next stanza."""
     at = len(found)
     while at and _is_comment(found[at - 1]) and not indented(found[at - 1]):
         at -= 1
@@ -319,7 +319,10 @@ def _changed(
     gone: Iterable[str],
     comments: str | None,
 ) -> Block:
-    """Returns a stanza with changed options. ``wanted`` maps normalized names to a spelling and a value."""
+    """Returns a stanza with the options in ``wanted`` set, and those in ``gone`` removed.
+
+    ``wanted`` maps each normalized option name to the name's spelling and the value.
+    """
     end = ending(block.lines[0])
     left, drop, done = dict(wanted), set(gone) - wanted.keys(), set[str]()
     words, head = (block.words[0], block.family, method), block.lines[0]
@@ -350,7 +353,7 @@ def _changed(
 
 
 def _meaning(value: str) -> list[str]:
-    """Returns a value's words, for comparisons. All spellings of a boolean are equal."""
+    """Normalize an option's value for comparison: split it into words, and map booleans to ``1`` or ``0``."""
     words = value.split()
     if len(words) == 1 and words[0].lower() in ("1", "yes", "on", "true"):
         return ["1"]
@@ -358,7 +361,7 @@ def _meaning(value: str) -> list[str]:
 
 
 def _physical(found: Iterable[str]) -> Iterable[list[str]]:
-    """Yields the lines in groups, each with its continuations."""
+    """Yields a list for each logical line: its first physical line and any continuation lines."""
     group: list[str] = []
     for line in found:
         group.append(line)

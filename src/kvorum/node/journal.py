@@ -23,7 +23,7 @@ MOST_LINES = 5000
 """The maximum number of lines for one call. Clients ask again for more."""
 DEADLINE_S = 5.0
 COUNT_S = 1.0
-"""The maximum time for counting the lines after a page. If it runs out, ``total`` is the count so far."""
+"""The time limit for counting the lines after a page. If time runs out, ``total`` is the count so far."""
 
 
 async def page(
@@ -31,7 +31,7 @@ async def page(
 ) -> tuple[list[str], int]:
     """Returns ``limit`` lines from line ``start`` on, and the total number of lines.
 
-    Times are Unix seconds.
+    ``since`` and ``until`` are in Unix seconds.
     """
     return await asyncio.to_thread(_page, start, limit or MOST_LINES, since, until, service)
 
@@ -111,7 +111,10 @@ def _span(
 
 
 def _seek_last(reader: Reader, until: float | None, before: str | None, count: int) -> Mapping[str, object]:
-    """Go to the first of the last ``count`` entries and return it. Empty for an empty journal."""
+    """Move the reader back by ``count`` entries from the end of the range, and return that entry.
+
+    The result is empty if the journal is empty.
+    """
     if before is not None:
         reader.seek_cursor(before)
         reader.get_next()

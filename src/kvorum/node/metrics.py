@@ -1,6 +1,6 @@
 """Metrics of a node for Prometheus: the node itself, its guests and storages, and its view of the quorum.
 
-Each node returns only its own published values. So scraping all nodes returns everything once.
+Each node exports only its own guests, storages and load, so scraping all nodes yields each of them once.
 """
 
 from __future__ import annotations

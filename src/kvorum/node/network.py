@@ -43,7 +43,7 @@ class Address:
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """One interface of the kernel."""
+    """A network interface as the kernel reports it."""
 
     index: int
     name: str
@@ -81,7 +81,7 @@ def read() -> list[Link]:
 
 
 def rows(links: Iterable[Link]) -> list[Row]:
-    """Returns a row for each interface of the node by name, without the loopback and the taps of guests."""
+    """Returns a row for each interface except the loopback and the guests' taps, sorted by name."""
     found = {link.index: link for link in links}
     own = [link for link in found.values() if not link.loopback and not _OF_GUESTS.fullmatch(link.name)]
     return [

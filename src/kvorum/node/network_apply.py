@@ -1,11 +1,11 @@
-"""Applies a pending /etc/network/interfaces (ifreload(8)), and restores the old one if it cuts off the node.
+"""Applies a pending /etc/network/interfaces with ifreload(8), and rolls back if the node is cut off.
 
 The old file is saved beside the new one before anything is changed. Removing this copy makes the new
 configuration final. Any interruption before that (a failure, a stopped task, the end of the daemon, a power
 failure) restores the old file, and the change remains pending.
 
-After a crash, the daemon restores the old file once, when it starts again. It does not use ``core.recovery``,
-which would retry every minute and overwrite an administrator's manual repairs.
+After a crash, the daemon restores the old file once, when it starts again. This module does not use
+``core.recovery``, which would retry every minute and overwrite an administrator's manual repairs.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ DEADLINE_S = 120.0
 LOOK_EACH_S = 1.0
 CURRENT, PENDING = "network/interfaces", "network/interfaces.new"
 BEFORE = "network/interfaces.before"
-"""The backup of the old file, which exists until the new one has passed its test."""
+"""The backup of the old file. It exists until the node has proved reachable with the new one."""
 IFRELOAD = "ifreload"
 LOCKS = Path("/run/network")
 """The folder of ifupdown2's lock. networking.service creates it, but may not have run yet."""
@@ -42,7 +42,7 @@ _log = logging.getLogger(__name__)
 
 
 class NetworkChange:
-    """Makes all changes of this node's network. ``look`` probes which machines are reachable."""
+    """Applies changes to this node's network, one at a time. ``look`` probes which machines are reachable."""
 
     def __init__(self, files: HostFiles, look: Callable[[], Awaitable[Reachability]]) -> None:
         self._files = files
@@ -60,12 +60,12 @@ class NetworkChange:
     async def apply(
         self, wanted: str | None, log: TaskLog, *, remote: bool, confirm_s: float = CONFIRM_S
     ) -> None:
-        """Make ``wanted`` the current file and reload it. Keep it if the node is then reachable.
+        """Write ``wanted`` to /etc/network/interfaces and apply it. Roll back if the node is cut off.
 
-        ``remote`` means that the call came over the network, so another request must arrive that way to
-        confirm the change (``hear``). If ``wanted`` is ``None``, the current file is reloaded. Without
-        ifupdown2, the file applies from the next boot, and the task gets a warning. Raises ``KvorumError``
-        after restoring the old file.
+        ``remote`` means that the call came over the network, so another request must arrive over the network
+        to confirm the change (see ``hear``). If ``wanted`` is ``None``, the current file is reloaded. Without
+        ifupdown2, the file takes effect at the next boot, and the task gets a warning. After a rollback, this
+        raises ``KvorumError``.
         """
         if self._busy.locked():
             raise Conflict("another change of the network is being applied; wait until that task has ended")
@@ -106,7 +106,7 @@ class NetworkChange:
             await self._put_back(old, _find(IFRELOAD), _DaemonLog())
 
     async def _watch(self, trial: Trial, log: TaskLog) -> None:
-        """Return when the node is known to be reachable. Raises ``KvorumError`` if that takes too long."""
+        """Wait until the node is known to be reachable. Raises ``KvorumError`` if that takes too long."""
         self._heard = heard = asyncio.Event()
         begun, told = time.monotonic(), ""
         try:
@@ -154,7 +154,7 @@ class NetworkChange:
     async def _put_back(self, old: str, command: str | None, log: TaskLog) -> None:
         """Restore the old file.
 
-        Its copy is removed last, so that the next start of the daemon can repeat this.
+        The backup is removed last, so that the daemon can repeat an interrupted restore at its next start.
         """
         await asyncio.to_thread(self._files.write, CURRENT, old)
         if command is not None:
@@ -162,7 +162,7 @@ class NetworkChange:
         await asyncio.to_thread(self._files.remove, BEFORE)
 
     def _keep(self, wanted: str | None) -> None:
-        """Make the new file final by removing the copy of the old one. Later edits remain pending."""
+        """Make the new file final by removing the backup. Edits made during the change remain pending."""
         self._files.remove(BEFORE)
         if wanted is not None:
             self._forget_applied()
@@ -213,7 +213,7 @@ async def _run(command: str, log: TaskLog, names: Collection[str] = ()) -> None:
 
 
 def _make_room_for_lock() -> None:
-    """Create the folder of the lock. Without it, ifreload reports that another instance is running."""
+    """Create ifupdown2's lock directory. Without it, ifreload wrongly reports another running instance."""
     with contextlib.suppress(OSError):
         LOCKS.mkdir(exist_ok=True)
 
@@ -242,7 +242,7 @@ async def _once(command: str, log: TaskLog) -> tuple[int | None, list[str]]:
 
 
 class _DaemonLog:
-    """Replaces the log of a task that no longer exists: ifreload's output goes to the daemon's log."""
+    """A task log for the recovery after a restart, when no task exists. It writes to the daemon's log."""
 
     def line(self, text: str) -> None:
         _log.info("ifreload: %s", text)

@@ -45,7 +45,7 @@ _OVS = frozenset({"OVSBridge", "OVSBond", "OVSPort", "OVSIntPort"})
 def change(old: Interfaces, name: str, given: Mapping[str, object], delete: Iterable[str] = ()) -> Interfaces:
     """Returns the file with an interface created or changed according to the API's parameters.
 
-    Raises ``ParameterError`` if they contradict each other or another interface.
+    Raises ``ParameterError`` if the parameters contradict each other or conflict with another interface.
     """
     gone = set(delete)
     if both := sorted(gone & given.keys()):
@@ -122,7 +122,7 @@ def _addresses(stanzas: Iterable[Block]) -> list[str]:
 
 
 def _interface(text: str) -> str:
-    """Returns ``ADDRESS/LENGTH`` for any format of the mask. Other text is returned unchanged."""
+    """Normalize an address with a netmask or prefix to ``ADDRESS/LENGTH``. Invalid text is left unchanged."""
     try:
         return str(ipaddress.ip_interface(text))
     except ValueError:
@@ -175,7 +175,7 @@ def _settings(file: Interfaces, name: str) -> Iterable[tuple[str, str, str]]:
 
 
 def configured_rows(file: Interfaces) -> dict[str, Row]:
-    """Returns the configuration of each interface except the loopback, with the API's names."""
+    """Maps the name of each configured interface, except the loopback, to its row for the API."""
     return {
         name: _configured(file, name)
         for name in file.names()
@@ -201,7 +201,10 @@ def _configured(file: Interfaces, name: str) -> Row:
 
 
 def _show_family(row: Row, suffix: str, stanzas: list[Block]) -> None:
-    """Add the values of one family's stanzas. The first address is the interface's; others become options."""
+    """Add the settings of one address family to ``row``.
+
+    The first address fills the row's address fields. Further addresses are listed under ``options``.
+    """
     row[f"method{suffix}"] = stanzas[0].method
     unknown = []
     for block in stanzas:

@@ -1,4 +1,4 @@
-"""Checks which machines are reachable: other nodes at the web page's port, default gateways by ping."""
+"""Checks what is reachable: it connects to the other nodes' API port and pings the default gateways."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _ECHO = {4: (8, 0), 6: (128, 129)}
 
 
 async def look(store: Store, port: int = PORT) -> Reachability:
-    """Returns what is reachable now. This takes little more than ``ANSWER_S`` seconds."""
+    """Returns which nodes and gateways answer now. All probes run in parallel and wait up to ``ANSWER_S``."""
     membership = store.membership
     others = {member.name: member.address for member in membership.members if member.name != store.node}
     try:
@@ -50,7 +50,7 @@ def gateways_of(links: Iterable[Link]) -> list[str]:
 
 
 async def _connects(address: str, port: int) -> bool:
-    """Returns whether there is a machine at the address. One that refuses the connection counts."""
+    """Returns whether a machine answers at the address. A refused TCP connection counts as an answer."""
     try:
         async with asyncio.timeout(ANSWER_S):
             _, writer = await asyncio.open_connection(address, port)
@@ -63,7 +63,7 @@ async def _connects(address: str, port: int) -> bool:
 
 
 async def _pings(address: str) -> bool:
-    """Returns whether an address answers an echo request. This needs a raw socket, and so root."""
+    """Returns whether an address answers a ping. This uses a raw socket, so it requires root."""
     version = ipaddress.ip_address(address).version
     request, reply = _ECHO[version]
     family = socket.AF_INET if version == 4 else socket.AF_INET6

@@ -1,8 +1,8 @@
-"""Decides whether to keep a new network configuration or roll it back, by what is still reachable. Pure.
+"""Decides from reachability checks whether to keep a new network configuration or roll it back. Pure.
 
-Everything that answered before must answer again: the other nodes, quorum, and a default gateway. If the
-change was requested over the network, another request must also arrive that way. What did not answer before
-is not required.
+The nodes that answered before the change must answer again. If the node had quorum or could reach a default
+gateway, that must also be true again. If the change was requested over the network, another request must
+arrive over the network. Peers that did not answer before the change are ignored.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 CONFIRM_S = 60
 """The default time in seconds within which the node must be reachable again."""
 SETTLE_S = 5.0
-"""Seconds for which everything must answer without interruption, if other nodes answered before.
+"""How long all checks must pass without interruption, in seconds. Applies only if other nodes answered.
 
 Corosync detects a dead node after three seconds, so this is enough to notice a broken link.
 """
@@ -40,7 +40,7 @@ class Verdict(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class Trial:
-    """The test of a new configuration.
+    """The state of the reachability test that follows a change of the network configuration.
 
     ``look`` takes an observation and returns the next state of the test.
     """
@@ -52,7 +52,7 @@ class Trial:
     heard: bool = False
     """Whether a request from the caller has arrived since the change was applied."""
     answered_since_s: float | None = None
-    """When everything began to answer, in seconds after the change. ``None`` while an answer is missing."""
+    """The time since which all checks pass, in seconds after the change. ``None`` while a check fails."""
     verdict: Verdict = Verdict.WAIT
     why: str = ""
     """The reason for the verdict, or what the test is waiting for."""
@@ -77,7 +77,7 @@ class Trial:
         return replace(self, answered_since_s=since, verdict=verdict, why=why)
 
     def _lacking(self, now: Reachability) -> list[str]:
-        """Returns what answered before and does not answer now."""
+        """Returns a phrase for each check that fails now, such as "no quorum"."""
         lacking = []
         if gone := sorted(self.before.nodes - now.nodes):
             lacking.append(f"no answer from {', '.join(gone)}")
@@ -90,7 +90,7 @@ class Trial:
         return lacking
 
     def _proof(self) -> str:
-        """Returns the evidence that the node is reachable."""
+        """Returns the log message that lists the evidence for the node being reachable."""
         proofs = []
         if self.before.nodes:
             proofs.append(f"{', '.join(sorted(self.before.nodes))} answer")

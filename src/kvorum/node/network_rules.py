@@ -31,7 +31,10 @@ class Vlan:
 
 
 def vlan_of(name: str, options: Mapping[str, str]) -> Vlan | None:
-    """Returns an interface's VLAN, from its options or name (``eno1.5``), or ``None`` if it is no VLAN."""
+    """Returns an interface's VLAN tag and parent device, or ``None`` if the interface is not a VLAN.
+
+    Both values come from the options or from the name, such as ``eno1.5``.
+    """
     match = _VLAN_NAME.fullmatch(name)
     raw = options.get("vlan-raw-device") or (match["raw"] if match else None)
     tag = options.get("vlan-id") or (match and (match["tag"] or match["alone"]))
@@ -43,7 +46,7 @@ def vlan_of(name: str, options: Mapping[str, str]) -> Vlan | None:
 def check(file: Interfaces, name: str, type: str, present: Collection[str]) -> None:
     """Refuse an interface that can't work with the rest of the file and the existing devices.
 
-    Raises ``ParameterError`` with a sentence for the parameter.
+    Raises ``ParameterError``, which names the offending parameter.
     """
     options = options_of(file, name)
     known = {*file.names(), *present}
@@ -76,7 +79,7 @@ def options_of(file: Interfaces, name: str) -> dict[str, str]:
 
 
 def parts(options: Mapping[str, str]) -> list[str]:
-    """Returns the devices in a bridge or a bond."""
+    """Returns the member devices of a bridge or bond, given its options."""
     words = f"{options.get('bridge-ports', '')} {options.get('bond-slaves', options.get('slaves', ''))}"
     return [word for word in words.split() if word != "none"]
 

@@ -1,6 +1,6 @@
 """Reads the files that /etc/network/interfaces includes (``source``, ``source-directory``).
 
-It never changes them.
+Kvorum never changes these files.
 """
 
 from __future__ import annotations

@@ -18,16 +18,16 @@ _NUMBERS = ("ballooning-target", "startall-onboot-delay")
 
 @dataclass(frozen=True, slots=True)
 class WakeRequest:
-    """The destination of a magic packet."""
+    """The destination of a wake-on-LAN packet."""
 
     mac: str
     interface: str = ""
-    """The interface to send from, or "" for that of the default route."""
+    """The interface to send from. If empty, the interface of the default route is used."""
     broadcast: str = "255.255.255.255"
 
 
 def path(node: str) -> str:
-    """Returns the path of the options in the store."""
+    """Returns the store path of a node's configuration file."""
     return f"nodes/{node}/config"
 
 
@@ -54,7 +54,7 @@ def check(settings: Mapping[str, object]) -> None:
 
 
 def wake_request(text: str) -> WakeRequest:
-    """Parse ``MAC[,bind-interface=IF][,broadcast-address=IP]``. Raises ``ValueError`` with a sentence."""
+    """Parse ``MAC[,bind-interface=IF][,broadcast-address=IP]``. Raises ``ValueError`` if it is invalid."""
     parts = property_string.parse(text, "mac")
     unknown = parts.keys() - {"mac", "bind-interface", "broadcast-address"}
     if unknown:

@@ -1,4 +1,4 @@
-"""Creates the rows of pools, and of their guests and storages with their state. Pure."""
+"""Builds the API's rows for pools and for their members. Pure."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from kvorum.node.resources import Row
 
 
 def pool_of_guest(pools: Mapping[str, Pool]) -> dict[int, str]:
-    """Returns the pool of each guest that is in one."""
+    """Maps the VM id of each guest that is in a pool to the pool's name."""
     return {vmid: name for name, pool in pools.items() for vmid in pool.vms}
 
 
@@ -25,10 +25,10 @@ def pool_rows(pools: Mapping[str, Pool], visible: Callable[[str], bool]) -> list
 def members(
     pool: Pool, guests: Iterable[Row], storages: Iterable[Row], node: str, kind: str | None = None
 ) -> list[Row]:
-    """Returns a pool's members of one kind, or all: first guests by id, then storages without duplicates.
+    """Returns the rows of a pool's members: first its guests, then each of its storages once.
 
-    ``guests`` and ``storages`` are the rows that the caller may see. A storage on several nodes is shown with
-    its state on ``node``, if it exists there.
+    ``guests`` and ``storages`` are the rows that the caller may see. ``kind`` limits the result to ``qemu``
+    or ``storage``. For a storage on several nodes, the row from ``node`` is preferred.
     """
     rows: list[Row] = []
     if kind in (None, "qemu"):

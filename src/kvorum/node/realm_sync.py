@@ -1,4 +1,4 @@
-"""Runs the realm-sync jobs of jobs.cfg, each on the node that first records the run in /etc/pve."""
+"""Runs the realm-sync jobs of jobs.cfg. The first node that records a run in /etc/pve performs it."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ OPTIONS = ("realm", "scope", "remove-vanished", "enable-new")
 
 
 def scheduler(services: Services, store: Store) -> Scheduler:
-    """Returns the scheduler for these jobs, which makes up for missed runs."""
+    """Returns the scheduler for realm-sync jobs. It catches up on missed runs."""
 
     async def start(job: Section) -> None:
         await start_job(services, store, job.options)

@@ -7,7 +7,7 @@ import msgspec
 from kvorum.core import features
 
 KEY = features.RECORD
-"""The key of published records in the store."""
+"""The key under which each node publishes its record in the store."""
 TTL_S = 20.0
 INTERVAL_S = 4.0
 
@@ -30,7 +30,7 @@ class NodeRecord(msgspec.Struct, frozen=True):
     wait: float = 0.0
     """The fraction of time for which cores were idle and waiting for disks."""
     features: tuple[str, ...] | None = None
-    """The features that the node supports beyond those of 0.1.0 (``core.features``); ``None`` for 0.1.0."""
+    """The node's features that were added after 0.1.0 (see ``core.features``). ``None`` if it runs 0.1.0."""
 
 
 def encode(record: NodeRecord) -> bytes:

@@ -17,7 +17,7 @@ _FILES = ("storage.cfg", "datacenter.cfg", "corosync.conf", "replication.cfg", "
 
 
 async def gather(store: Store) -> str:
-    """Returns the text of the report. If a part can't be read, it contains the reason."""
+    """Returns the text of the report. A section that can't be read shows the error instead."""
     membership = store.membership
     members = "".join(
         f"{member.name} (id {member.nodeid}, {member.votes} votes, {member.address}): "

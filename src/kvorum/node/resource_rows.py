@@ -32,7 +32,7 @@ from kvorum.storage.statistics import KEY as STORAGES
 from kvorum.store import File, Membership, Store
 
 Published = Mapping[str, bytes]
-"""The values that nodes have published under one key."""
+"""Maps node names to the data that each node has published under one key."""
 
 _encoder = msgspec.json.Encoder()
 _storage_records = msgspec.msgpack.Decoder(list[StorageRecord])
@@ -40,7 +40,7 @@ _Notes = Mapping[int, Note]
 
 
 class ResourceRows:
-    """The rows of one daemon, from its store."""
+    """Builds the JSON rows of nodes, guests and storages from the store, and caches them for one daemon."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -61,29 +61,29 @@ class ResourceRows:
         return self._users.of(self._store.read(user_cfg.FILE)).pools
 
     def guests(self) -> Mapping[int, bytes]:
-        """Returns every guest's row by VM id, sorted."""
+        """Maps each VM id to the guest's JSON row, in ascending order of ids."""
         notes = self._notes.of((self._pool_of.of(self.pools()), self._ha.all()))
         told, strays = self._store.published(GUESTS), self._store.published(STRAYS)
         return self._guests.of((told, strays, self._store.guests(), notes))
 
     def nodes(self) -> Mapping[str, bytes]:
-        """Returns every node's row by name, sorted. Only for callers who may audit the node."""
+        """Maps each node name to its full JSON row. Show a row only to callers who may audit that node."""
         return {name: row for name, (row, _) in self._node_rows().items()}
 
     def bare_nodes(self) -> Mapping[str, bytes]:
-        """Returns every node's row without its usage values, for all users who are logged in."""
+        """Maps each node name to a JSON row without usage values, which every logged-in user may see."""
         return {name: bare for name, (_, bare) in self._node_rows().items()}
 
     def _node_rows(self) -> Mapping[str, tuple[bytes, bytes]]:
         return self._nodes.of((self._store.membership, self._store.published(record.KEY)))
 
     def storages(self) -> Mapping[tuple[str, str], bytes]:
-        """Returns every storage's row by node and name, sorted."""
+        """Maps each pair of node and storage name to the storage's JSON row, in sorted order."""
         told, file = self._store.published(STORAGES), self._store.read(STORAGE_CONFIG)
         return self._storages.of((self._store.membership, told, file))
 
     def all(self) -> Iterator[tuple[str, bytes]]:
-        """Yields every row of nodes, guests and storages with its id."""
+        """Yields the resource id and the JSON row of every node, guest and storage."""
         yield from ((f"node/{name}", row) for name, row in self.nodes().items())
         yield from ((f"qemu/{vmid}", row) for vmid, row in self.guests().items())
         yield from ((f"storage/{node}/{name}", row) for (node, name), row in self.storages().items())
@@ -118,9 +118,10 @@ class ResourceRows:
         return dict(sorted({**rows, **without}.items())) if without else rows
 
     def _spoken_of(self, node: str) -> Memo[tuple[bytes, _Notes], dict[int, tuple[str, bytes]]]:
-        """Returns the cache of the guests that ``node`` has published: the name and row of each, by VM id.
+        """Returns the cache for the guests that ``node`` has published.
 
-        The cached result is empty if the published data is invalid.
+        The cached value maps each VM id to the guest's name and JSON row. It is empty if the published data
+        is invalid.
         """
 
         def make(inputs: tuple[bytes, _Notes]) -> dict[int, tuple[str, bytes]]:

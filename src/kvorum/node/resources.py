@@ -1,8 +1,8 @@
 """Creates the rows of ``/nodes`` and ``/cluster/resources`` from the membership and published records.
 
-Pure: it converts a snapshot to rows, which ``resource_rows`` caches between requests. Nothing disappears
-because a node is silent. A guest or storage whose node has published nothing recently is ``unknown``, and a
-node that is not a member is ``offline``.
+Pure: it converts a snapshot to rows, which ``resource_rows`` caches between requests. Resources stay listed
+when their node stops reporting. A guest or storage whose node has published nothing recently is ``unknown``,
+and a node that is not a member is ``offline``.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ class Snapshot:
     guests: Mapping[str, Iterable[GuestRecord]]
     """The current records of each node's guests."""
     owners: Mapping[int, str]
-    """Every VM id with the node whose directory contains its configuration."""
+    """Maps each VM id to the node whose directory contains the guest's configuration."""
     storages: Mapping[str, Iterable[StorageRecord]] = field(default_factory=dict)
     """The current records of each node's storages."""
     configured: Iterable[StorageEntry] = ()
@@ -106,7 +106,7 @@ def bare_node_row(row: Row) -> Row:
 
 
 def guest_row(record: GuestRecord, node: str, note: Note = NO_NOTE) -> GuestRow:
-    """Returns the row of a guest with a record from its node."""
+    """Returns a guest's row, built from the record that its node has published."""
     return GuestRow(
         id=f"qemu/{record.vmid}",
         vmid=record.vmid,
@@ -134,7 +134,7 @@ def guest_row(record: GuestRecord, node: str, note: Note = NO_NOTE) -> GuestRow:
 
 
 def silent_guest_row(vmid: int, node: str, name: str | UnsetType = UNSET, note: Note = NO_NOTE) -> GuestRow:
-    """Returns the row of a guest without a record from its node: ``unknown``.
+    """Returns the row, with status ``unknown``, of a guest for which its node has published no record.
 
     A guest that has just moved keeps its ``name`` from the old node until its new node publishes a record.
     """
@@ -142,9 +142,9 @@ def silent_guest_row(vmid: int, node: str, name: str | UnsetType = UNSET, note: 
 
 
 def storage_rows(snapshot: Snapshot) -> list[Row]:
-    """Returns one row per storage and node, by node and name.
+    """Returns one row per storage and node, sorted by node and storage name.
 
-    Its status is ``unknown`` without a current record.
+    A storage has the status ``unknown`` if its node has published no current record for it.
     """
     rows: dict[tuple[str, str], Row] = {}
     online = _online(snapshot)

@@ -87,7 +87,7 @@ async def _publish(sampler: Sampler, store: Store) -> None:
 
 
 async def _keep_notes(store: Store) -> None:
-    """Record the nodes' versions. This polls, because the store has no event for a change of version."""
+    """Keep saving each node's version in the store. This polls, since no event signals a version change."""
     while True:
         try:
             await keep_notes(store)

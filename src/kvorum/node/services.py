@@ -62,7 +62,7 @@ class ServiceControl:
             self._systemd = None
 
     async def states(self, names: Iterable[str]) -> dict[str, Unit]:
-        """Returns the unit of each service. Raises ``SystemdError`` or ``DeadlineExceeded``."""
+        """Maps each service name to its unit's state. Raises ``SystemdError`` or ``DeadlineExceeded``."""
         wanted = list(names)
         systemd = await self._connected()
         try:

@@ -1,7 +1,7 @@
 """Lists the packages of this node for which Debian's apt has a newer version.
 
-apt needs seconds for the list, and much longer on a busy node. So the list stays in memory until one of the
-files changes on which it depends.
+apt needs seconds for the list, and much longer on a busy node. So the list is cached until one of apt's or
+dpkg's files changes.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class Updates:
 
 
 def _state(sources: Sequence[Path]) -> State:
-    """Returns the files' current state. Blocks."""
+    """Returns the path, size and modification time of each file in ``sources``. This call blocks."""
     found = []
     for path in (each for source in sources for each in (source, *source.rglob("*"))):
         with contextlib.suppress(OSError):  # it does not exist
@@ -92,7 +92,7 @@ def _row(name: str, match: re.Match[str], about: dict[str, str]) -> Row:
 
 
 def _fields(text: str) -> dict[str, dict[str, str]]:
-    """Returns the paragraphs of ``apt-cache show`` by package (deb-control(5))."""
+    """Parse the output of ``apt-cache show`` (deb-control(5)). Maps each package name to its fields."""
     found: dict[str, dict[str, str]] = {}
     for paragraph in text.split("\n\n"):
         fields: dict[str, str] = {}

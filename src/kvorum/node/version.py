@@ -1,4 +1,4 @@
-"""The versions that clients compare."""
+"""The version information that the API reports to clients."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ API_VERSION = "9.2.11"
 class Version(TypedDict):
     """The answer of ``/version``.
 
-    ``console`` is the viewer that the administrator has selected for everyone.
+    ``console`` is the default console viewer, as set in datacenter.cfg.
     """
 
     version: str

@@ -1,6 +1,6 @@
 """Historical values of this node, its guests and storages.
 
-They are in round-robin databases in /run, with copies on disk.
+The values are stored in round-robin databases (RRDs) in /run, which are regularly copied to disk.
 """
 
 from kvorum.node.history.databases import Databases

@@ -1,4 +1,4 @@
-"""The files of the round-robin databases. Use them only in the recorder's thread, since they block.
+"""Manages the round-robin database files. All calls block, so use them only in the recorder's thread.
 
 Samples are written to the files in /run. Their copies below /var/lib survive a reboot. A database with
 outdated columns is recreated with the current columns, and keeps its values.
@@ -27,7 +27,7 @@ _MOST_SILENT_S = 30 * 86400
 
 
 class Databases:
-    """The databases of this node in ``run``, with their copies in ``kept``."""
+    """This node's databases. The working files are in the directory ``run``, their copies in ``kept``."""
 
     def __init__(self, run: Path, kept: Path) -> None:
         self._run = run
@@ -62,7 +62,7 @@ class Databases:
     def update(self, schema: Schema, name: str, at: int, values: Mapping[str, float | int | None]) -> None:
         """Add one sample at a Unix time.
 
-        Missing columns are unknown. Samples older than the last one are ignored.
+        Columns missing from ``values`` are recorded as unknown. Samples older than the last one are ignored.
         """
         rrdtool = _binding()
         file = self.file(schema, name)
@@ -83,7 +83,7 @@ class Databases:
     ) -> list[dict[str, object]]:
         """Returns the rows of a timeframe, oldest first, each with its ``time``.
 
-        Empty if there is no history.
+        The list is empty if the database does not exist.
         """
         rrdtool = _binding()
         file = self.file(schema, name)
@@ -148,7 +148,7 @@ class Databases:
         return picture
 
     def forget(self, schema: Schema, names: Iterable[str]) -> None:
-        """Save databases for the last time and remove them from memory. Their copies are kept for a month."""
+        """Copy the named databases to disk, then remove them from /run. The copies are kept for a month."""
         for name in names:
             file = self.file(schema, name)
             with contextlib.suppress(FileNotFoundError):
@@ -205,7 +205,7 @@ def _binding() -> ModuleType:
 
 
 def _escaped(file: Path) -> str:
-    """Returns a path for rrdgraph_data(1), where colons are separators."""
+    """Returns a path with its colons escaped, because rrdgraph_data(1) uses colons as separators."""
     return str(file).replace(":", r"\:")
 
 

@@ -1,6 +1,6 @@
 """Fills the databases with a sample every ten seconds, and copies them to disk every half hour.
 
-All of this runs in one thread of its own, since librrd is not thread-safe and a full disk may block.
+All database access runs in one dedicated thread, since librrd is not thread-safe and a full disk may block.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class Recorder:
         self._cost_s = 0.0
 
     async def run(self) -> None:
-        """Record until cancelled. Errors are logged once, and the next sample tries again."""
+        """Record samples until cancelled. A recurring error is logged only once, and recording continues."""
         await self._in_thread(self._quietly, self._databases.load)
         saved = time.monotonic()
         while True:
@@ -91,7 +91,8 @@ class Recorder:
     ) -> Path:
         """Returns the PNG file with these columns.
 
-        Raises ``KvorumError``, also if there is no history yet, or ``DeadlineExceeded``.
+        Raises ``KvorumError`` if drawing fails or there is no history yet, and ``DeadlineExceeded`` if it
+        takes too long.
         """
         drawn = await self._read(
             lambda: self._databases.draw(schema, name, timeframe, function or "AVERAGE", columns)
@@ -151,5 +152,5 @@ class Recorder:
 
 
 def pause_s(cost_s: float) -> float:
-    """Returns the seconds until the next sample, after one that took ``cost_s`` seconds of a core."""
+    """Returns the seconds to wait before the next sample. ``cost_s`` is the last sample's CPU time."""
     return min(float(STEP_S), max(INTERVAL_S, cost_s / SHARE))

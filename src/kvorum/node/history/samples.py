@@ -15,7 +15,7 @@ Sample = Mapping[str, float | int | None]
 
 _PRESSURE = Path("/proc/pressure")
 _REAL = ("eth", "en", "wl", "ib", "usb")
-"""The prefixes of hardware interfaces. Traffic through bridges and taps must not be counted twice."""
+"""The name prefixes of physical interfaces. Bridges and taps are left out, or traffic would count twice."""
 
 
 def node_sample(record: NodeRecord) -> Sample:

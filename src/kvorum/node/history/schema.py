@@ -12,7 +12,7 @@ HEARTBEAT_S = 120
 
 @dataclass(frozen=True, slots=True)
 class Timeframe:
-    """One timeframe: ``rows`` values, each of which covers ``steps`` steps."""
+    """A period that the history covers: ``rows`` values, each spanning ``steps`` times ``STEP_S`` seconds."""
 
     steps: int
     rows: int
@@ -36,7 +36,11 @@ CONSOLIDATIONS = ("AVERAGE", "MAX")
 
 @dataclass(frozen=True, slots=True)
 class Schema:
-    """A kind of database: its folder's name, its gauges, and its counters, which become rates per second."""
+    """The layout of one kind of database (node, guest or storage).
+
+    ``name`` is the name of the databases' folder. ``gauges`` are stored as measured, and ``counters`` are
+    stored as rates per second.
+    """
 
     name: str
     gauges: tuple[str, ...]

@@ -19,7 +19,7 @@ from kvorum.store import Expect, Write
 
 @dataclass(frozen=True, slots=True)
 class _Checked:
-    """An option's text as datacenter.cfg allows it."""
+    """A pydantic annotation that validates a parameter as the datacenter.cfg option ``key``."""
 
     key: str
 

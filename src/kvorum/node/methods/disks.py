@@ -50,7 +50,7 @@ class DiskHealth(NodePath):
 
 @method("GET", "/nodes/{node}/disks/smart", permission=CLUSTER_AUDIT, where=Where.NODE, protected=True)
 async def disk_health(ctx: Context, p: DiskHealth) -> Row:
-    """Get SMART Health of a disk. It is always unknown; monitoring disks is left to smartd(8)."""
+    """Get the SMART health of a disk. The result is always UNKNOWN; use smartd(8) to monitor disks."""
     return {
         "health": "UNKNOWN",
         "type": "text",

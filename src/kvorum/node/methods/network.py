@@ -164,7 +164,7 @@ class Apply(NodePath):
 
 @method("GET", "/nodes/{node}/network", permission=LoggedIn(), where=Where.NODE, protected=True)
 async def index(ctx: Context, p: NetworkFilter) -> Page[Row]:
-    """List available networks, as they will be after pending changes. 'changes' has the diff of those."""
+    """List the network interfaces with pending changes included. The field 'changes' has the pending diff."""
     files = ctx.service(HostFiles)
     rows = [row for row in await _rows(files) if network.wanted(row, p.type)]
     current, pending = await asyncio.to_thread(_texts, files)
@@ -240,9 +240,10 @@ async def revert(ctx: Context, p: NodePath) -> None:
 async def reload(ctx: Context, p: Apply) -> Work:
     """Reload network configuration: replace the current file with the pending one, and run ifreload.
 
-    If the node is not reachable again in time, the old file is restored. Reachable means that everything that
-    answered before answers again: other nodes, a default gateway, and the caller if the call came over the
-    network. The caller answers by requesting the task's state or log, or by calling `confirm`.
+    If the node is not reachable again in time, the old file is restored. The node counts as reachable when
+    all peers that answered before the change answer again: the other nodes, a default gateway, and the caller
+    (if the call came over the network). The caller proves its connection by requesting the task's status or
+    log, or by calling `confirm`.
     """
     files, change = ctx.service(HostFiles), ctx.service(NetworkChange)
     remote = _remote(ctx.identity)
@@ -282,7 +283,7 @@ def _remote(identity: Identity) -> bool:
 
 
 def _texts(files: HostFiles) -> tuple[str, str | None]:
-    """Returns the current file and the pending one, which is ``None`` if nothing is pending."""
+    """Returns the texts of the current and the pending interfaces file (``None`` if nothing is pending)."""
     pending = files.read(PENDING)
     return files.read(CURRENT), pending or None
 
@@ -297,7 +298,7 @@ async def _rows(files: HostFiles) -> list[Row]:
 
 
 async def _check(new: Interfaces, included: list[Sourced], p: Interface) -> None:
-    """Refuse an interface that can't work with the configured, included and existing ones."""
+    """Raise ``ParameterError`` if the interface conflicts with the file, its includes or existing devices."""
     refuse_sourced(included, p.iface)
     present = {str(row["iface"]) for row in await _kernel()}
     present.update(name for each in included for name in each.file.names())

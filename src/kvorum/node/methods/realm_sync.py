@@ -53,7 +53,7 @@ class SyncJob(JobId):
     comment: str | None = Field(None, max_length=512, description="Description for the job.")
 
     def settings(self) -> dict[str, str]:
-        """Returns the given options in the format of the file."""
+        """Returns the given options in the format of jobs.cfg."""
         given = self.model_dump(by_alias=True, exclude_none=True, exclude={"id", "delete"})
         return {name: str(int(value)) if isinstance(value, bool) else value for name, value in given.items()}
 

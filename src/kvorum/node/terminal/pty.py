@@ -18,13 +18,13 @@ _LOOK_AGAIN_S = 0.02
 
 
 class Pty:
-    """One running program. It ends with ``close``, or when its terminal is closed (SIGHUP)."""
+    """A program that runs on a pseudo terminal. Closing the terminal with ``close`` sends it SIGHUP."""
 
     def __init__(self, master: int, process: asyncio.subprocess.Process) -> None:
         self._master = master
         self._process = process
         self._closed_at: float | None = None
-        """The time since which no program has the terminal open."""
+        """The event loop time when the terminal was first found closed, or ``None`` while it is open."""
 
     @classmethod
     async def start(cls, command: Sequence[str], environment: dict[str, str]) -> Pty:
@@ -62,7 +62,7 @@ class Pty:
                     return b""
 
     async def write(self, data: bytes) -> None:
-        """Send input to the program. Waits while the program does not read."""
+        """Send input to the program. Waits while the terminal's input buffer is full."""
         view = memoryview(data)
         while view:
             try:
