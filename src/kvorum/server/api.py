@@ -1,8 +1,9 @@
 """Answers API requests: identifies the caller, finds the method, and calls it in the right place.
 
-Both daemons use this class. It calls a method itself if it may, passes protected ones to pvedaemon, and
-forwards those of another node to that node. There is no middleware between the request and the method:
-``interface.router`` finds the method, and ``interface.caller`` calls it.
+Both pveproxy and pvedaemon use the class ``Api``. pveproxy passes protected methods to pvedaemon, and a
+request for another node is forwarded to that node. All other methods are called in the daemon's own process.
+There is no middleware between the request and the method: ``interface.router`` finds the method, and
+``interface.caller`` calls it.
 """
 
 from __future__ import annotations
@@ -52,8 +53,7 @@ METRICS = "/metrics"
 """The path that Prometheus reads."""
 BODY_TIMEOUT_S = 30.0
 OPEN_BODY_BYTES = 16 << 10
-"""The maximum body size in bytes for a client that is not logged in, such as a user who logs in or a node
-that joins."""
+"""The maximum body size in bytes for a request without credentials, such as a login or a cluster join."""
 
 _READING = frozenset({"GET", "HEAD", "OPTIONS"})
 
@@ -65,10 +65,11 @@ class TooManyRedirections(KvorumError):
 
 
 class Api:
-    """The API of one daemon.
+    """Handles the API requests of one daemon.
 
-    ``daemon`` handles protected methods; it is ``None`` in pvedaemon itself. ``trusted`` identifies a client
-    without credentials. ``events`` serves event streams. ``follow`` reads the log of a task on this node.
+    ``daemon`` forwards protected methods to pvedaemon, and is ``None`` in pvedaemon itself. ``trusted``
+    returns the identity of a client that needs no credentials, such as a local command. ``events`` serves the
+    event streams. ``follow`` returns a reader for the log of a task on this node.
     """
 
     def __init__(
@@ -201,9 +202,9 @@ class Api:
     def _still(
         self, sent: Credentials, match: Match, identity: Identity | None, given: Pairs
     ) -> Callable[[], None]:
-        """Returns the check that is repeated while a websocket is open.
+        """Returns a function that checks the caller's login and permissions again while a websocket is open.
 
-        The check raises the same errors as ``Caller.authorise``.
+        The function raises the same errors as ``Caller.authorise``.
         """
 
         def ask() -> None:
@@ -254,7 +255,7 @@ class Api:
     def _require_login(self, identity: Identity | None, route: Route) -> None:
         """Reject clients that are not logged in before they use up resources.
 
-        The daemon that handles the request checks the permissions.
+        Permissions are checked later, by the daemon that runs the method.
         """
         if not isinstance(route.method.permission, Anyone) and identity is None:
             self._caller.authorise(Match(route, {}), None, ())
@@ -265,7 +266,7 @@ class Api:
         return match if now == node else replace(match, values={**match.values, "node": now})
 
     def _named_now(self, node: str) -> str:
-        """Returns a node's current name. The ids of tasks, and bookmarks, may contain a former name."""
+        """Returns a node's current name. Task ids and bookmarks may still use a former name."""
         if node == self._store.node or node in self._store.membership.nodes:
             return node
         former = self._store.read(FORMER)
@@ -295,14 +296,20 @@ class Api:
             )
 
     def _own_ticket(self, sent: Credentials, identity: Identity | None) -> dict[str, str]:
-        """Returns the headers with a new ticket for forwarding a local command, which has no ticket."""
+        """Returns headers with a new ticket for forwarding a local command, which arrives without one.
+
+        The result is empty if the request has credentials of its own.
+        """
         if sent or identity is None:
             return {}
         ticket, csrf = self._authentication.issue(identity.user)
         return {hdrs.AUTHORIZATION: f"PVEAuthCookie={ticket}", credentials.CSRF_HEADER: csrf}
 
     async def _parameters(self, request: web.BaseRequest, query: str, *, short: bool) -> Pairs:
-        """Returns all parameters from the query and the body. ``short`` limits it to ``OPEN_BODY_BYTES``."""
+        """Returns the parameters in the query and the body.
+
+        With ``short``, the body may have at most ``OPEN_BODY_BYTES``.
+        """
         pairs = read_form(query) if query else ()
         if not request.body_exists:
             return pairs
@@ -317,7 +324,8 @@ class Api:
 async def _short_body(request: web.BaseRequest) -> bytes:
     """Read the body of a client that is not logged in.
 
-    Raises ``HTTPRequestEntityTooLarge`` and ``ParameterError``.
+    Raises ``HTTPRequestEntityTooLarge`` if the body exceeds ``OPEN_BODY_BYTES``, and ``ParameterError`` if it
+    does not arrive in time.
     """
     size, body = request.content_length or 0, b""
     try:
@@ -361,8 +369,8 @@ def _open(match: Match) -> bool:
 def _uploads_from_no_page(request: web.BaseRequest, match: Match) -> bool:
     """Returns whether this is an upload that does not come from a web page.
 
-    Existing clients send no CSRF token with an upload. Only browsers are open to CSRF, and they send an
-    ``Origin`` header.
+    Existing clients send no CSRF token with an upload. That is safe to accept, because CSRF only affects
+    browsers, and browsers send an ``Origin`` header.
     """
     route = match.target
     return isinstance(route, Route) and route.method.upload and hdrs.ORIGIN not in request.headers

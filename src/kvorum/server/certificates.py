@@ -18,7 +18,7 @@ from kvorum.store import File, Store
 log = logging.getLogger(__name__)
 
 PAGE = ("pveproxy-ssl", "former-ssl")
-"""The certificates for the web page, in the order of preference. The last choice is the node's own."""
+"""The certificate names for the web page, in order of preference. The fallback is the node certificate."""
 
 
 class Certificates:
@@ -30,11 +30,12 @@ class Certificates:
         self._shown: ssl.SSLContext | None = None
 
     def page(self) -> ssl.SSLContext:
-        """Returns the context for the web page. Raises ``KvorumError`` if there is no certificate.
+        """Returns the TLS context for the web page. Raises ``KvorumError`` if there is no certificate.
 
-        It uses ``pveproxy-ssl.pem``, else the certificate from before this node joined a cluster (until the
-        administrator switches), else the node's own. While the node joins or leaves a cluster, the new store
-        may have none of these; the previous context is then reused.
+        The first choice is ``pveproxy-ssl.pem``. The second is the certificate from before this node joined a
+        cluster, until the administrator switches to the new one. The last is the node's own certificate.
+        While the node joins or leaves a cluster, the new store may have none of these; the previous context
+        is then reused.
         """
         for name in PAGE:
             path = f"nodes/{self._store.node}/{name}"
@@ -53,17 +54,18 @@ class Certificates:
         return self._shown
 
     def node(self) -> ssl.SSLContext:
-        """Returns the context for other nodes, with the node's certificate. Raises like ``page``.
+        """Returns the TLS context for connections from other nodes.
 
-        The certificate is from the cluster's CA.
+        It presents the node's certificate, which the cluster's CA has signed. Raises ``KvorumError`` if that
+        certificate is missing.
         """
         return self._server("node", self._node_files())
 
     def client(self) -> ssl.SSLContext:
-        """Returns the context for connections to other nodes. Raises like ``page``.
+        """Returns the TLS context for connections to other nodes.
 
-        It trusts only the certificates of the nodes that are members now, not everything that the cluster's
-        CA has signed. So a removed node is rejected at once.
+        It trusts only the certificates of the current members, not everything that the cluster's CA has
+        signed. So a removed node is rejected at once. Raises ``KvorumError`` if this node has no certificate.
         """
         own = self._node_files()
         listed = [
@@ -84,7 +86,7 @@ class Certificates:
         return made[1]
 
     def listening(self) -> ssl.SSLContext:
-        """Returns the context for listening. It chooses a certificate for each connection by the server name.
+        """Returns the listener's TLS context, which picks each connection's certificate by server name (SNI).
 
         Raises ``KvorumError`` if there is no certificate yet.
         """
@@ -145,7 +147,10 @@ def _set_up(context: ssl.SSLContext) -> None:
 
 
 def _load(context: ssl.SSLContext, certificate: File, key: File) -> None:
-    """Load both from memory. OpenSSL needs a file, and a memfd is one that is never on disk."""
+    """Load a certificate and its key into ``context``.
+
+    OpenSSL can only read them from a file, so they go through a memfd, which is never written to disk.
+    """
     descriptor = os.memfd_create("certificate", os.MFD_CLOEXEC)
     try:
         os.write(descriptor, certificate.data + b"\n" + key.data)

@@ -1,6 +1,6 @@
-"""HTTP connections that answer a malformed request like any other: with JSON and a reason phrase.
+"""The HTTP server and its connections. Malformed requests get the same JSON errors as other requests.
 
-Their number is limited, in total and for each address, so that nobody can use up a daemon's memory.
+The number of connections is limited, in total and per address, so that nobody can use up a daemon's memory.
 """
 
 from __future__ import annotations
@@ -20,8 +20,10 @@ log = logging.getLogger(__name__)
 
 MAX_CONNECTIONS = 8192
 MAX_FROM_ONE = 1024
-"""The maximum number of connections from one IPv4 address or IPv6 /64 network. It is high because many users
-may share one address behind a proxy or NAT."""
+"""The maximum number of connections from one IPv4 address or IPv6 /64 network.
+
+The limit is high because many users may share one address behind a proxy or NAT.
+"""
 
 
 class Connection(RequestHandler):

@@ -16,15 +16,18 @@ from kvorum.interface import ROOT, Identity
 COOKIE = "PVEAuthCookie"
 CSRF_HEADER = "CSRFPreventionToken"
 PARAMETERS_HEADER = "Kvorum-Parameters"
-"""The signature of a node for the parameters of its call."""
+"""The header in which a calling node sends its signature of the call's parameters."""
 FORWARDED_FOR = "X-Forwarded-For"
-"""The client's address. pveproxy sets it on every request to pvedaemon."""
+"""The header with the client's address. pveproxy sets it on every request to pvedaemon."""
 
 _NONE = Credentials()
 
 
 def read(headers: Mapping[str, str]) -> Credentials:
-    """Read the credentials. The header has priority over the cookie. Both may be percent-encoded."""
+    """Read a request's credentials from the ``Authorization`` header, or else from the cookie.
+
+    Either value may be percent-encoded.
+    """
     authorization = headers.get(hdrs.AUTHORIZATION)
     if authorization:
         kind, _, text = authorization.partition("=")
@@ -57,7 +60,8 @@ def command_identity(request: web.BaseRequest) -> Identity | None:
     """Returns ``root@pam`` for a command on pvedaemon's own socket, else ``None``.
 
     The kernel identifies the user of the client (unix(7), SO_PEERCRED), which must be root or the user of
-    this daemon. A request that pveproxy passes on for a client is not a command; it has ``X-Forwarded-For``.
+    this daemon. A request that pveproxy passes on for a client has an ``X-Forwarded-For`` header, and never
+    counts as a command.
     """
     if FORWARDED_FOR in request.headers or request.transport is None:
         return None

@@ -70,7 +70,7 @@ async def stopped() -> None:
 
 
 def main(name: str, running: Running) -> None:
-    """Run a daemon until SIGTERM. If it can't start, exit with status 1 and a sentence."""
+    """Run a daemon until SIGTERM. If it can't start, exit with status 1 and an error message."""
     parser = argparse.ArgumentParser(prog=name)
     parser.add_argument("--root", type=Path, help="use files below this directory (for tests)")
     root = parser.parse_args().root

@@ -21,18 +21,18 @@ from kvorum.server.sockets import MAX_MESSAGE_BYTES, exchange, opening, protocol
 from kvorum.store import Store
 
 FORWARDED = "Kvorum-Forwarded"
-"""The name of the node that forwarded a request. Such a request is not forwarded again."""
+"""The header that names the node that forwarded a request. Such a request is not forwarded again."""
 
 CONNECT_TIMEOUT_S = 1.5
 UNACKNOWLEDGED_MS = 1300
-"""The time after which a connection counts as dead if the other kernel acknowledges nothing, in milliseconds.
+"""How long sent data may stay unacknowledged before a connection counts as dead, in milliseconds.
 
-This detects a node without power on a connection that was open before. The request is then tried once more,
-and fails after another ``CONNECT_TIMEOUT_S``: within 3 s in total. Waiting for the answer alone would take
-two minutes.
+This detects a node that lost power while the connection was open. The request is then tried once more, and
+fails after another ``CONNECT_TIMEOUT_S``: within 3 s in total. Waiting for the response to time out would
+take two minutes.
 """
 KEPT_S = 2.0
-"""Seconds for which an idle connection to another node is kept. This is less than a reboot takes.
+"""Seconds for which an idle connection to another node is kept. This must be shorter than a reboot.
 
 A node that loses power does not close its connections, and resets them after its reboot. The sender can't
 tell from a reset whether its request arrived, and some requests must not be repeated.
@@ -71,7 +71,9 @@ class DaemonForwarder:
     async def forward(
         self, request: web.BaseRequest, address: str, body: bytes | None = None
     ) -> web.StreamResponse:
-        """Forward a request with the client's address, and with its ``body`` if that was read already.
+        """Forward a request to pvedaemon. Pass ``body`` if the request's body was already read.
+
+        ``address`` is the client's address, which is sent in ``X-Forwarded-For``.
 
         Raises ``KvorumError`` if pvedaemon is not running.
         """
@@ -137,7 +139,7 @@ class NodeForwarder:
             raise
 
     async def _probe(self, node: str) -> None:
-        """Return when the node's pveproxy accepts a new connection. Raises ``OSError``."""
+        """Open and close a test connection to the node's pveproxy. Raises ``OSError`` if that fails."""
         _, address = self.address(node)
         try:
             _, writer = await asyncio.open_connection(
@@ -158,7 +160,7 @@ class NodeForwarder:
         return f"https://{f'[{address}]' if ':' in address else address}:{self._port}", address
 
     def session(self) -> aiohttp.ClientSession:
-        """Returns the connections to other nodes, which are reused for later requests."""
+        """Returns the HTTP session for other nodes, which keeps connections open for later requests."""
         if self._session is None:
             self._session = _session(
                 aiohttp.TCPConnector(
@@ -185,12 +187,12 @@ def _impatient_socket(address: aiohttp.AddrInfoType) -> socket.socket:
 
 
 def server_name(node: str) -> str:
-    """Returns the name in a node's own certificate, which is independent of the web page's certificate."""
+    """Returns the TLS server name that selects a node's own certificate instead of the web page's."""
     return f"{node}.nodes.kvorum"
 
 
 def unreachable(node: str, address: str, error: Exception) -> KvorumError:
-    """Returns the error for a node that could not be asked."""
+    """Convert a failed connection to a node into an ``Unreachable`` or ``DeadlineExceeded`` error."""
     if isinstance(error, aiohttp.SocketTimeoutError):
         return DeadlineExceeded(f"node '{node}' ({address}) did not answer within {ANSWER_TIMEOUT_S:g} s")
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
@@ -223,7 +225,10 @@ async def _relay(
     server_hostname: str | None = None,
     body: bytes | None = None,
 ) -> web.StreamResponse:
-    """Repeat a request at another server and stream its answer back, while that server is ``alive``."""
+    """Send a request on to the server at ``base``, and stream its response back to the client.
+
+    The context manager ``alive`` aborts the transfer if that server dies.
+    """
     from yarl import URL
 
     async with (
@@ -262,10 +267,10 @@ async def _relay(
 
 
 def _end_to_end(headers: CIMultiDictProxy[str], added: Mapping[str, str]) -> CIMultiDict[str]:
-    """Returns the headers for the recipient, without those for the connection (RFC 9110, 7.6.1).
+    """Returns the request's headers without the hop-by-hop headers (RFC 9110, 7.6.1).
 
-    Repeated headers keep their order, so that both servers use the same one. ``added`` replaces headers of
-    the client.
+    Repeated headers keep their order, so that both servers pick the same value. The headers in ``added``
+    replace the client's headers of the same name.
     """
     named = {name.strip().lower() for name in headers.get(hdrs.CONNECTION, "").split(",")}
     passed = CIMultiDict(

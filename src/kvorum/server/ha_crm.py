@@ -1,4 +1,4 @@
-"""pve-ha-crm: started as ``python -m kvorum.server.ha_crm``."""
+"""pve-ha-crm, the HA cluster resource manager. It is started as ``python -m kvorum.server.ha_crm``."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ log = logging.getLogger(__name__)
 
 @asynccontextmanager
 async def running(store: Store, paths: Paths) -> AsyncIterator[None]:
-    """Make the cluster's high-availability decisions while the context is open, if this node is in charge."""
+    """Run the CRM while the context is open. It makes HA decisions only while this node is the manager."""
     crm = Crm(store, paths.run / SOCKET, say=lambda event: log.info("%s", sentence(event)))
     async with asyncio.TaskGroup() as group:  # if the work fails, the daemon ends and systemd restarts it
         work = group.create_task(crm.run(), name="pve-ha-crm")

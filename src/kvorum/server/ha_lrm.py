@@ -1,4 +1,4 @@
-"""pve-ha-lrm: started as ``python -m kvorum.server.ha_lrm``."""
+"""pve-ha-lrm, the HA local resource manager. It is started as ``python -m kvorum.server.ha_lrm``."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from kvorum.store import Store
 
 @asynccontextmanager
 async def running(store: Store, paths: Paths) -> AsyncIterator[None]:
-    """Keep this node's lease and watchdog while the context is open.
+    """Run the LRM, which renews this node's lease and feeds its watchdog, while the context is open.
 
-    If the work fails, the daemon ends and leaves the watchdog armed. systemd restarts it, and the new process
-    takes over as after a kill.
+    If the LRM fails, the daemon exits and leaves the watchdog armed. systemd restarts the daemon, and the new
+    process takes over as if the old one had been killed.
 
     The environment variable ``WATCHDOG_DEVICE`` overrides the watchdog device.
     """

@@ -1,6 +1,7 @@
-"""Logs malformed requests with one line each, with the client's address, and limits their number.
+"""Logs each malformed request as one line with the client's address, and rate-limits these lines.
 
-The HTTP library logs a traceback for each. Anybody who can reach the port could fill the journal with them.
+By default, aiohttp logs a traceback for each such request, so anybody who can reach the port could fill the
+journal.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from aiohttp.http_exceptions import HttpProcessingError
 
 LINES = 10
 PERIOD_S = 60.0
-"""At most ``LINES`` are logged in this time. The next line then tells how many were skipped."""
+"""The period in which at most ``LINES`` lines are logged. The next line reports how many were skipped."""
 _TEXT_CHARACTERS = 120
 
 

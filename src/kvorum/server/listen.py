@@ -20,11 +20,15 @@ from kvorum.server.connection import Server
 Handler: TypeAlias = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
 
 KEEPALIVE_S = 75.0
-"""Seconds after which a connection without a complete request header is closed. This covers idle connections
-and clients that send the header very slowly (slowloris)."""
+"""Seconds after which a connection is closed if no complete request header has arrived.
+
+This covers idle connections and clients that send the header very slowly (slowloris).
+"""
 CLOSING_S = 1.5
-"""Seconds after which a stopping daemon aborts unfinished answers, such as streams and answers to slow
-clients. This time delays the daemon's restart, and so all its clients."""
+"""Seconds after which a stopping daemon aborts unfinished responses, such as streams.
+
+Keep this short: it delays every restart of the daemon, and all clients have to wait for that.
+"""
 BACKLOG = 1024
 GROUP = "www-data"
 

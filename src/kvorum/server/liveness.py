@@ -17,10 +17,13 @@ from kvorum.core.errors import KvorumError, Unreachable
 PATIENCE_S = 1.0
 """Seconds before the first test connection, and between two of them."""
 PROBE_S = 1.4
-"""Seconds after which a test connection has failed. Together with ``PATIENCE_S``, this is less than 3 s."""
+"""The timeout of a test connection, in seconds. Together with ``PATIENCE_S``, it stays below 3 s."""
 
 Probe = Callable[[str], Awaitable[None]]
-"""Returns if the node is alive. Otherwise it raises ``OSError``, or never returns and is cancelled."""
+"""A function that opens a test connection to a node.
+
+It returns if the node is alive. For a dead node, it raises ``OSError`` or hangs until it is cancelled.
+"""
 
 
 @dataclass(slots=True)

@@ -1,4 +1,4 @@
-"""The API's own methods."""
+"""The API method that reports the API's version."""
 
 from __future__ import annotations
 

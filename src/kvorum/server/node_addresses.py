@@ -7,7 +7,7 @@ from kvorum.store import Store
 
 
 def listed_nodes(store: Store) -> dict[str, str]:
-    """Returns the address of each node by its name.
+    """Maps each node's name to its address.
 
     The membership is empty while Corosync is not running on this node. The addresses then come from
     corosync.conf, so that the node can still reach the others.

@@ -47,7 +47,7 @@ async def services(holder: Services, store: Store, paths: Paths) -> AsyncIterato
 
 
 def _import(name: str) -> object | None:
-    """Import a module, or return ``None`` if it does not exist. Errors inside it are raised."""
+    """Import a module, or return ``None`` if it does not exist. Errors in the module propagate."""
     if importlib.util.find_spec(name) is None:
         return None
     return importlib.import_module(name)

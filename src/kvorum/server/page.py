@@ -18,8 +18,10 @@ _POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; img-src 'self' data:; "
     "connect-src 'self'; manifest-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'"
 )
-"""The Content Security Policy: the page may only load this node's own files. The browser tests use it,
-too."""
+"""The Content Security Policy, which lets the page load only this node's own files.
+
+The browser tests use the same policy.
+"""
 
 _HEADERS = {
     "Content-Security-Policy": _POLICY,
@@ -37,13 +39,13 @@ _NOT_BUILT = "The page is not built yet. The API answers at /api2/json. In the r
 
 
 class BuiltPage:
-    """The files of one directory."""
+    """Serves the built web page from a directory."""
 
     def __init__(self, directory: Path = DIRECTORY) -> None:
         self._directory = directory
 
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
-        """Answer GET and HEAD for a file. Any other path is a view of the web page."""
+        """Serve a file for GET or HEAD. Other paths are routes of the web page and get ``index.html``."""
         if request.method not in ("GET", "HEAD"):
             return web.Response(status=405, text="only GET\n", headers={**_HEADERS, "Allow": "GET, HEAD"})
         path = unquote(request.raw_path.partition("?")[0])

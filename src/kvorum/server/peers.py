@@ -45,7 +45,7 @@ class _Answer(TypedDict, total=False):
 
 
 class NodePeers(Peers):
-    """Implements ``Peers`` over HTTPS. A call to the local node uses its method directly."""
+    """Implements ``Peers`` over HTTPS. Calls to the local node skip HTTP and run in this process."""
 
     def __init__(
         self,
@@ -145,7 +145,7 @@ def _data(node: str, status: int, reason: str, body: bytes) -> object:
 def _pairs(parameters: Mapping[str, object]) -> list[tuple[str, str]]:
     """Returns parameters as form fields.
 
-    Lists repeat their name, booleans are 1 and 0, ``None`` is left out.
+    A list becomes one field per item, booleans become 1 and 0, and ``None`` values are left out.
     """
     pairs: list[tuple[str, str]] = []
     for name, value in parameters.items():

@@ -1,7 +1,7 @@
 """Redirects plain HTTP requests to HTTPS, on the same port.
 
 OpenSSL recognises an HTTP request by its first five bytes (``SSL_R_HTTP_REQUEST``) and leaves the rest
-unread, so the answer can contain the requested address. Nothing else is ever sent without TLS.
+unread, so the redirect can be built from the request's path and host. Nothing else is ever sent without TLS.
 """
 
 from __future__ import annotations
@@ -45,8 +45,8 @@ class Connection(ssl.SSLObject):
     def do_handshake(self) -> None:
         """Like ``SSLObject.do_handshake``.
 
-        The answer to plain HTTP is sent as if it were part of the handshake. The handshake fails when the
-        client sends more data or disconnects.
+        If the client sent plain HTTP, the redirect is written as if it were handshake data. The handshake
+        then fails as soon as the client sends more data or disconnects.
         """
         if self.refused is None:
             try:
@@ -68,7 +68,7 @@ class Connection(ssl.SSLObject):
 def answer(rest: bytes) -> bytes:
     """Returns the redirect to HTTPS for a plain HTTP request, or a 400 answer if it can't be parsed.
 
-    ``rest`` lacks the five bytes that OpenSSL has consumed: the method and, for GET, the leading slash.
+    ``rest`` is the request without its first five bytes, which OpenSSL has consumed (``GET /`` for a GET).
     """
     match = _REQUEST.match(rest)
     if match is None:

@@ -1,6 +1,6 @@
 """pvedaemon: runs methods and tasks as root, and serves its socket.
 
-It is started as ``python -m kvorum.server.pvedaemon``. ``running`` does the same within another process.
+It is started as ``python -m kvorum.server.pvedaemon``. Other programs can embed it with ``running``.
 """
 
 from __future__ import annotations
@@ -103,7 +103,7 @@ async def _ensure_files(store: Store, paths: Paths) -> None:
 
 
 class DeferredTasks:
-    """Finds the task runner when the first task starts, since it is created after the methods."""
+    """Looks up the task runner only when a task starts, because it is created after the ``Caller``."""
 
     def __init__(self, services: Services) -> None:
         self._services = services

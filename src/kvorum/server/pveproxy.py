@@ -1,6 +1,6 @@
 """pveproxy: serves the web page and the API over TLS on port 8006, as an unprivileged user.
 
-It is started as ``python -m kvorum.server.pveproxy``. ``running`` does the same within another process.
+It is started as ``python -m kvorum.server.pveproxy``. Other programs can embed it with ``running``.
 """
 
 from __future__ import annotations
@@ -43,7 +43,10 @@ async def running(
     address: str = "",
     page: BuiltPage | None = None,
 ) -> AsyncIterator[Services]:
-    """Serve ``port`` of ``address``, or of all addresses. Raises ``KvorumError`` without a certificate."""
+    """Run pveproxy on ``port`` while the context is open. An empty ``address`` means all addresses.
+
+    Raises ``KvorumError`` if the node has no certificate.
+    """
     services = Services()
     authority = AccessAuthority(store)
     authentication = Authentication(Keys(store), authority)

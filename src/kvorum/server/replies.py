@@ -17,8 +17,10 @@ from kvorum.interface import Download, ViewerFile, success, to_json
 log = logging.getLogger(__name__)
 
 JSON = "application/json;charset=UTF-8"
-"""The content type of JSON answers. Clients compare it literally, so keep the spelling: no space, and
-``UTF-8`` in upper case."""
+"""The content type of JSON responses.
+
+Clients compare it literally, so keep the spelling: no space, and ``UTF-8`` in upper case.
+"""
 
 PNG = "png"
 """The format of answers that are pictures."""
@@ -44,7 +46,7 @@ _HEADERS = CIMultiDict(
 
 
 def reason(text: str) -> str:
-    """Returns the first line of a sentence for the reason phrase: printable, and at most 1,000 bytes."""
+    """Returns a message's first line as an HTTP reason phrase: printable, and at most 1,000 bytes."""
     lines = text.strip().splitlines()
     line = "".join(c if c.isprintable() else " " for c in lines[0]) if lines else "error"
     return line.encode("utf-8", "replace")[:REASON_BYTES].decode("utf-8", "ignore")
@@ -107,7 +109,7 @@ def failure(error: KvorumError, flavour: str) -> web.Response:
 
 
 def unexpected(error: Exception, request: str, flavour: str) -> web.Response:
-    """Returns the answer for an unexpected exception. The details are in the log, with the same id."""
+    """Log an unexpected exception under a new incident id, and return an error response with that id."""
     incident = secrets.token_hex(4)
     log.error("incident %s in %s", incident, request, exc_info=error)
     sentence = f"internal error, incident {incident}; see the journal of pvedaemon and pveproxy on this node"

@@ -24,7 +24,7 @@ from kvorum.server.standalone import own_store
 
 
 def default_directory() -> Path:
-    """Returns the directory of an ordinary user's node (XDG Base Directory Specification)."""
+    """Returns the default data directory of ``kvorum serve`` (XDG Base Directory Specification)."""
     base = os.environ.get("XDG_DATA_HOME")
     return (Path(base) if base else Path.home() / ".local" / "share") / "kvorum"
 
@@ -129,7 +129,7 @@ def _run(options: argparse.Namespace, directory: Path) -> None:
 
 
 def welcome(host: str, port: int, how: str) -> str:
-    """Returns the text for a user whose node runs. ``how`` says with which password root logs in."""
+    """Returns the login instructions printed at startup. ``how`` describes which password root must use."""
     return (
         f"Open https://{f'[{host}]' if ':' in host else host}:{port} in a browser, and accept the "
         f"certificate.\nThen log in as root {how}.\nTo end the node, press Ctrl-C."

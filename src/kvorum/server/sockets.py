@@ -18,13 +18,12 @@ from kvorum.interface import Conversation, WebSocket
 
 MAX_MESSAGE_BYTES = 4 << 20
 HEARTBEAT_S = 30.0
-"""Seconds between pings. A client that does not answer within half of this time is gone."""
+"""Seconds between pings. A client that does not answer within half of this time is disconnected."""
 ASK_S = 3.0
-"""Seconds between two checks of the client's rights. A client that loses a right keeps its
-console no longer than this."""
+"""Seconds between checks of the client's permissions. A revoked client loses its console within this time."""
 PROTOCOLS = ("binary",)
 REASON_BYTES = 120
-"""The reason in a close frame has at most 123 bytes (RFC 6455, 5.5)."""
+"""The length to which a close reason is cut. RFC 6455, 5.5 allows at most 123 bytes."""
 
 
 def wanted(request: web.BaseRequest) -> bool:
@@ -39,14 +38,14 @@ def protocols(request: web.BaseRequest) -> tuple[str, ...]:
 
 
 def opening(request: web.BaseRequest) -> web.WebSocketResponse:
-    """Returns the answer that becomes a websocket when it is prepared."""
+    """Returns the websocket response for a request. Calling its ``prepare`` completes the handshake."""
     return web.WebSocketResponse(
         protocols=protocols(request), heartbeat=HEARTBEAT_S, max_msg_size=MAX_MESSAGE_BYTES, compress=False
     )
 
 
 class Opened(WebSocket):
-    """A client's websocket, for methods."""
+    """Adapts an aiohttp websocket to the ``WebSocket`` interface that API methods use."""
 
     def __init__(self, socket: web.WebSocketResponse) -> None:
         self._socket = socket
@@ -66,7 +65,8 @@ async def converse(
 ) -> web.StreamResponse:
     """Open the websocket and pass it to ``talk``. If ``talk`` fails, its error becomes the close reason.
 
-    ``still`` is called every few seconds. It raises when the client may not continue.
+    ``still`` is called every ``ASK_S`` seconds to check the client's permissions. If it raises, the websocket
+    is closed.
     """
     socket = opening(request)
     await socket.prepare(request)
@@ -91,7 +91,7 @@ async def _ask(still: Callable[[], None]) -> None:
 
 
 async def exchange(here: web.WebSocketResponse, there: aiohttp.ClientWebSocketResponse) -> None:
-    """Forward messages in both directions until one side closes. The other gets the same code and reason."""
+    """Forward messages both ways until one side closes, then pass its close code and reason on."""
     await until_first(asyncio.create_task(_pass(here, there)), asyncio.create_task(_pass(there, here)))
 
 

@@ -1,8 +1,8 @@
 """spiceproxy: serves SPICE clients on port 3128.
 
-systemd starts it for the first client, and it stops when it was idle for a while. So it needs no memory where
-nobody uses it. It is started as ``python -m kvorum.server.spiceproxy`` with the listening socket
-(spiceproxy.socket).
+systemd starts the daemon when the first client connects, and the daemon exits after some idle time. So it
+takes no memory on nodes where nobody uses SPICE. It is started as ``python -m kvorum.server.spiceproxy`` with
+the listening socket (spiceproxy.socket).
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ IDLE_S = 300.0
 
 
 class StoredCluster:
-    """Provides the cluster's data to the proxy from the store."""
+    """Implements the proxy's ``Cluster`` interface with data from the store."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -50,19 +50,19 @@ class StoredCluster:
         return self._authentication.spice_ticket_of(text)
 
     def address(self, node: str) -> str | None:
-        """Returns the address of a node by its name in lower case, or ``None`` if it does not exist."""
+        """Returns the address of a node, or ``None`` if it is unknown. ``node`` must be in lower case."""
         return {name.lower(): address for name, address in listed_nodes(self._store).items()}.get(node)
 
     def context(self) -> ssl.SSLContext:
         """Returns the TLS context with the node's own certificate, whose subject is in the viewer file.
 
-        Raises ``KvorumError``.
+        Raises ``KvorumError`` if the certificate is missing.
         """
         return self._certificates.node()
 
 
 def end_this_process() -> None:
-    """Stop this process like systemd does."""
+    """Send SIGTERM to this process, so that it shuts down as if systemd had stopped it."""
     signal.raise_signal(signal.SIGTERM)
 
 
@@ -73,7 +73,7 @@ async def running(
     sockets: Sequence[socket.socket] | None = None,
     port: int = PROXY_PORT,
 ) -> AsyncIterator[Services]:
-    """Serve the sockets. Raises ``KvorumError`` if there is none."""
+    """Run the proxy on ``sockets``, or on those from systemd. Raises ``KvorumError`` if there are none."""
     listening = inherited() if sockets is None else sockets
     if not listening:
         raise KvorumError("no socket was passed; start spiceproxy.socket")

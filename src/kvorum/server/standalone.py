@@ -1,4 +1,4 @@
-"""The store inside ``kvorum serve``: a group of one on SQLite, with the usual socket."""
+"""Runs the store inside ``kvorum serve``: a single-node store on SQLite, served on the usual socket."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from kvorum.store.daemon import running_store
 async def own_store(paths: Paths) -> AsyncIterator[Store]:
     """Run the node's own store while the context is open.
 
-    Raises ``KvorumError`` if another process uses it.
+    Raises ``KvorumError`` if another process is using the store.
     """
     node = socket.gethostname().partition(".")[0]
     async with (

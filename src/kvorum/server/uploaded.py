@@ -19,11 +19,13 @@ CHUNK_BYTES = 64 << 10
 FIELD_BYTES = 64 << 10
 MAX_FIELDS = 32
 FILE = "filename"
-"""The name of the multipart part that holds the file. The uploaded file's name becomes the parameter
-``filename``, unless the client has sent that as a field."""
+"""The name of the multipart part that holds the file.
+
+The uploaded file's name becomes the parameter ``filename``, unless the client has sent a field of that name.
+"""
 
 _BROKEN = (ValueError, AssertionError, aiohttp.ClientPayloadError, aiohttp.http.HttpProcessingError)
-"""The errors of aiohttp's reader for an invalid body."""
+"""The exceptions that aiohttp's multipart reader raises for an invalid body."""
 
 
 class UploadedFile(Upload):

@@ -3,7 +3,7 @@
 The streams have the format of browsers' EventSource (WHATWG HTML, 9.2). With ``Last-Event-ID``, a client
 continues where its last stream ended. If that is not possible, the stream begins with ``event: reset``. It
 ends with ``event: cut`` for a client that is too slow, and with ``event: expired`` for one whose ticket has
-expired. Both may connect again.
+expired. In both cases, the client may connect again.
 """
 
 from __future__ import annotations
@@ -31,12 +31,14 @@ log = logging.getLogger(__name__)
 PATH = "/api2/events"
 KEEP_ALIVE_S = 15.0
 GATHER_S = 0.05
-"""Seconds for which events are gathered before clients are woken. This limits the writes to 20 a second for
-each client, even with 1,000 events."""
+"""How long events are batched before the clients are woken, in seconds.
+
+This limits each client to 20 writes a second, however many events occur.
+"""
 WRITE_TIMEOUT_S = 30.0
 MOST_LISTENERS = 1000
 MOST_OF_ONE = 20
-"""The maximum number of streams per user. There is no limit for root, who may be several people."""
+"""The maximum number of streams per user. Root is exempt, because several people may share that account."""
 
 _HEADERS = {
     "Content-Type": "text/event-stream",
@@ -48,13 +50,13 @@ _HEADERS = {
 
 
 class TooManyListeners(KvorumError):
-    """The limit of clients is reached."""
+    """Raised when the daemon or the user already has the maximum number of event streams."""
 
     code = 503
 
 
 class Events:
-    """The event streams of one daemon. They work while ``streaming`` is open."""
+    """Serves the event streams of one daemon. Events flow only while the ``streaming`` context is open."""
 
     def __init__(self, store: Store, authority: Authority, rows: ResourceRows) -> None:
         self._authority = authority
@@ -70,7 +72,7 @@ class Events:
     async def streaming(self) -> AsyncIterator[None]:
         """Feed the streams while the context is open.
 
-        At the end, all streams end, and clients may connect again.
+        When the context exits, all streams are closed; their clients may connect again.
         """
         feeding = asyncio.create_task(self._sources.run(), name="events")
         try:
@@ -197,7 +199,7 @@ class Events:
 
 
 async def _written(answer: web.StreamResponse, request: web.BaseRequest, data: bytes) -> bool:
-    """Write, and wait for a slow client; returns whether it is still connected.
+    """Write ``data`` to the stream, and return whether the client is still connected.
 
     A client that reads nothing for ``WRITE_TIMEOUT_S`` is disconnected.
     """

@@ -1,8 +1,8 @@
-"""The latest events, stored once for all clients. Pure.
+"""A ring buffer of the latest events, shared by all clients. Pure.
 
-A client is a cursor into the ring, not a queue, so a slow client needs no more memory. A client whose
-position was overwritten is disconnected. The events that one user may see are joined once for all of that
-user's streams.
+Each client has a cursor into the ring instead of its own queue, so a slow client uses no extra memory. If the
+events at its cursor were overwritten, the client is disconnected. The events that a user may see are filtered
+and concatenated once, and all streams of that user share the result.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ _KEPT_CHUNKS = 64
 
 
 class Lagged(Exception):
-    """The client's position in the ring was overwritten. ``str()`` is the sentence for the client."""
+    """Raised if the events at a client's cursor were overwritten. The message is meant for the client."""
 
 
 @dataclass(frozen=True, slots=True)
 class Right:
-    """The right to see an event: the privilege on the path, or being the event's user."""
+    """Defines who may see an event: ``user``, and everyone who has ``privilege`` on ``path``."""
 
     path: str
     privilege: str
@@ -40,7 +40,7 @@ class _Entry:
 
 
 class Ring:
-    """Events by number. ``epoch`` distinguishes this ring from that of an earlier process."""
+    """A ring buffer of numbered events. ``epoch`` distinguishes its event ids from an earlier process's."""
 
     def __init__(self, epoch: str, most_events: int = MOST_EVENTS, most_bytes: int = MOST_BYTES) -> None:
         self._epoch = epoch

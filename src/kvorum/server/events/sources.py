@@ -5,8 +5,9 @@
     resource  a new or changed row of /cluster/resources; {id, gone: 1} for a removed one
     task      a new or changed row of /cluster/tasks
 
-Published values cause no event of their own. So they are compared every ``SAMPLE_S`` seconds while there are
-clients, and at once after another change. Changes while there are no clients are sent to the next client.
+The store sends no notification when a node publishes new values. So while there are clients, the rows are
+compared with their previous state every ``SAMPLE_S`` seconds, and right after any other change. Row changes
+that happen while there are no clients are sent to the next client.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ log = logging.getLogger(__name__)
 
 SAMPLE_S = 1.0
 SETTLE_S = 0.05
-"""Seconds for which changes are gathered before they are compared."""
+"""Seconds to wait after a change before the rows are compared, so that one pass covers a whole burst."""
 
 _GUEST = re.compile(r"nodes/[^/]+/(?:qemu-server|lxc)/(\d+)\.(?:conf|fw)")
 _AUDIT = Right("/", "Sys.Audit")
@@ -36,9 +37,9 @@ _ANYBODY = Right("", "")
 
 
 class Sources:
-    """Feeds a ring until cancelled.
+    """Watches the cluster for changes, and adds an event to ``ring`` for each of them.
 
-    ``told`` is called after new events; ``heard`` returns whether there are clients.
+    ``told`` is called after new events were added. ``heard`` returns whether any client is connected.
     """
 
     def __init__(
@@ -60,7 +61,7 @@ class Sources:
         self._tasks: Mapping[str, bytes] = {}
 
     def look(self) -> None:
-        """Compare the published values now, because a client has connected or something has changed."""
+        """Trigger a comparison of the resource and task rows, for example because a client has connected."""
         self._look.set()
 
     async def run(self) -> None:
@@ -138,9 +139,9 @@ class Sources:
             self._told()
 
     def _compare_nodes(self) -> None:
-        """Send every user the basic row of each node that has changed, as /cluster/resources shows it.
+        """Add an event with the basic row (name and status) of each changed node. Every user may see these.
 
-        Users who may see a node's statistics also get the complete row.
+        ``_compare`` adds the full rows, which only users with Sys.Audit on the node receive.
         """
         bare = self._rows.bare_nodes()
         for name, row in bare.items():
@@ -157,7 +158,7 @@ class Sources:
 
 
 def _right_of(name: str) -> Right:
-    """Returns the right that is needed for a row of /cluster/resources."""
+    """Returns the right needed to see the resource with this id, such as ``qemu/100``."""
     kind, _, rest = name.partition("/")
     match kind:
         case "qemu" | "lxc":

@@ -43,18 +43,17 @@ log = logging.getLogger(__name__)
 MAX_CONNECTIONS = 512
 """The maximum number of connections. A client opens about ten: one for each channel."""
 HANDSHAKE_DEADLINE_S = 10.0
-"""The timeout in seconds for each of these: the client's request header, another node's answer, and
-pvedaemon's answer."""
+"""Seconds to wait for the client's request header, for another node's answer, or for pvedaemon's."""
 TLS_DEADLINE_S = 10.0
 CONNECT_DEADLINE_S = 1.5
 CLOSING_S = 2.0
 KEEPALIVE_S = 60
-"""Seconds of silence before keep-alive probes. After twice this time, the client's host counts as gone."""
+"""Idle seconds before TCP keep-alive probes begin. A client silent for twice as long is disconnected."""
 CHUNK_BYTES = 64 << 10
 
 
 class Cluster(Protocol):
-    """The part of the cluster that the proxy uses."""
+    """The information about the cluster that the proxy needs."""
 
     @property
     def node(self) -> str:
@@ -66,7 +65,7 @@ class Cluster(Protocol):
         ...
 
     def address(self, node: str) -> str | None:
-        """Returns the address of a node by its name in lower case."""
+        """Returns the address of a node, or ``None`` if it is unknown. ``node`` must be in lower case."""
         ...
 
     def context(self) -> ssl.SSLContext:
@@ -75,7 +74,10 @@ class Cluster(Protocol):
 
 
 class SpiceProxy:
-    """The proxy of one node. ``daemon`` is pvedaemon's socket, and ``port`` that of other nodes' proxies."""
+    """The SPICE proxy of one node.
+
+    ``daemon`` is the path of pvedaemon's socket, and ``port`` is the port of the other nodes' proxies.
+    """
 
     def __init__(self, cluster: Cluster, daemon: Path, port: int = PROXY_PORT) -> None:
         self._cluster = cluster
@@ -229,7 +231,7 @@ async def _why(session: aiohttp.ClientSession, url: str) -> str:
 
 
 async def _rest(reader: asyncio.StreamReader) -> bytes:
-    """Returns the body of another proxy's refusal, up to its end or the size limit."""
+    """Read the body of another proxy's error response, up to ``MAX_HEAD_BYTES``."""
     try:
         async with asyncio.timeout(CLOSING_S):
             return await reader.readexactly(MAX_HEAD_BYTES)
@@ -259,7 +261,7 @@ async def _from_channel(channel: aiohttp.ClientWebSocketResponse, writer: asynci
 
 
 async def _both(*ways: Awaitable[None]) -> None:
-    """Forward bytes in both directions until one of them ends. There are no half-closed channels."""
+    """Run both directions of a relay, and stop both as soon as one ends. Half-closing is not supported."""
     await until_first(*map(asyncio.ensure_future, ways))
 
 
@@ -287,7 +289,7 @@ async def _closed(writer: asyncio.StreamWriter) -> None:
 
 
 def _keep_alive(writer: asyncio.StreamWriter) -> None:
-    """Detect a client that has disappeared (tcp(7)). Otherwise it would keep its session for hours."""
+    """Enable TCP keep-alive (tcp(7)), so that a vanished client does not keep its session for hours."""
     sock = writer.get_extra_info("socket")
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for option, value in (

@@ -21,7 +21,7 @@ _REASONS = {
 
 
 class Refused(Exception):
-    """The request is refused, with a status and a sentence."""
+    """Raised to refuse a request with an HTTP status and an error message."""
 
     def __init__(self, status: int, sentence: str) -> None:
         super().__init__(sentence)
@@ -30,11 +30,11 @@ class Refused(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """A request for one channel."""
+    """A parsed CONNECT request, which asks for one SPICE channel."""
 
     ticket: str
     forwarded: bool
-    """Whether another node's proxy has forwarded it. It is not forwarded again."""
+    """Whether the request came from another node's proxy. Such a request is not forwarded again."""
 
 
 def parse(head: bytes) -> Asked:
@@ -59,12 +59,12 @@ def request(ticket: str, node: str) -> bytes:
 
 
 def granted() -> bytes:
-    """Returns the answer after which the channel begins."""
+    """Returns the response that accepts a CONNECT request. The channel's data follows it."""
     return b"HTTP/1.0 200 Connection established\r\n\r\n"
 
 
 def refusal(refused: Refused) -> bytes:
-    """Returns the answer that refuses a request. Clients show its first line; its body is for people."""
+    """Returns the error response for a request. Clients show its status line; the body gives the reason."""
     body = f"{refused}\n".encode()
     head = (
         f"HTTP/1.0 {refused.status} {_REASONS[refused.status]}\r\nContent-Type: text/plain; charset=utf-8\r\n"
@@ -81,6 +81,6 @@ def status_of(head: bytes) -> int:
 
 
 def sentence_of(body: bytes) -> str:
-    """Returns the sentence in the body of a refusal as one line, or "" if there is none."""
+    """Returns the message in an error response's body as one line, or "" if there is none."""
     text = " ".join(body.decode(errors="replace").split())
     return "".join(c for c in text if c.isprintable())[:MAX_SENTENCE]
