@@ -1,15 +1,15 @@
 """Converts the words of a command line to the parameters of a method. Pure.
 
-- ``--name value``, ``-name value`` and ``--name=value`` are equal.
+- ``--name value``, ``-name value`` and ``--name=value`` are equivalent.
 - A boolean may stand alone, or have the value 0 or 1 (on, off, yes, no, true, false).
-- For an array or a list, the option may be repeated. Of other options, the last one counts.
+- For an array or a list, the option may be repeated. For any other option, the last value wins.
 - ``--`` ends the options.
 - An option may be shortened to any unique prefix, and letter case does not matter.
 - A positional argument may also be given as an option.
 - ``--password`` without a value asks for the password.
 - A typographic dash before an option's name counts as ``--``, because web pages turn ``--`` into one.
 
-The daemon validates the values, for commands and all other clients.
+The values are not validated here: the daemon does that for all clients.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ FORMATS = ("text", "json", "json-pretty", "yaml")
 
 
 class Presentation(NamedTuple):
-    """The format of the result, from options that every command accepts."""
+    """How to print the result, as set by the options that every command accepts."""
 
     format: str = "text"
     border: bool = True
@@ -70,7 +70,7 @@ _LONG_DASHES = "\u2012\u2013\u2014\u2015\u2212"
 
 
 class Given:
-    """The content of a command line: the parameters as texts, and the format of the result."""
+    """A parsed command line: the parameters as strings, the positional words, and the output format."""
 
     def __init__(self) -> None:
         self.parameters: dict[str, str | list[str]] = {}
@@ -133,7 +133,7 @@ def _is_known(method: MethodEntry, word: str) -> bool:
 
 
 def _full_name(method: MethodEntry, name: str, about: str) -> str:
-    """Returns the only option that begins with ``name``. Raises ``UsageFailure`` if there are several."""
+    """Expand an abbreviated option name. Raises ``UsageFailure`` if the abbreviation is ambiguous."""
     if method.parameter(name) is not None or name in _COMMON or not name:
         return name
     known = {*method.parameters, *_COMMON}

@@ -1,4 +1,4 @@
-"""Prompts the user for confirmations, and for passwords, which must not appear on the command line."""
+"""Prompts the user for confirmations and passwords. Prompting keeps passwords off the command line."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ def _answer(parameter: Parameter, given: Given, read: Read) -> str:
 
 
 def _filled(text: str, values: Given) -> str:
-    """Returns the text with its placeholders in braces replaced by parameters."""
+    """Returns the text with each ``{name}`` replaced by the value of that parameter."""
     for name, value in values.items():
         if isinstance(value, str):
             text = text.replace(f"{{{name}}}", value)
@@ -94,7 +94,7 @@ def _filled(text: str, values: Given) -> str:
 
 
 def _read(question: str) -> str:
-    """Read one line: without echo at a terminal, and otherwise from stdin."""
+    """Read one line of input. At a terminal, show the question and hide what the user types."""
     if sys.stdin.isatty():
         from getpass import getpass
 

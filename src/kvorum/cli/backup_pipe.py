@@ -32,7 +32,7 @@ def read_backup(parameters: Parameters) -> Iterator[dict[str, str | list[str]]]:
 
 
 def write_backup(parameters: Parameters, run: Callable[[Parameters], int]) -> int:
-    """Let ``run`` back up one guest to a temporary folder, and write the archive to standard output.
+    """Call ``run`` to back up one guest to a temporary folder, then copy the archive to standard output.
 
     Returns the exit status. Raises ``UsageFailure`` unless exactly one VM is given and stdout is redirected,
     and ``CommandFailure`` if no backup was made.

@@ -27,7 +27,7 @@ def quote(text: str) -> str:
 
 
 def form(parameters: Mapping[str, Value]) -> str:
-    """Returns parameters as ``name=value&…``. A sequence repeats its name."""
+    """Returns parameters as ``name=value&…``. A sequence yields one pair per item."""
     pairs: Iterable[tuple[str, str]] = (
         (name, part)
         for name, value in parameters.items()

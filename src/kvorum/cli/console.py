@@ -51,7 +51,10 @@ def talk(daemon: Path, path: str, offer: object, escape: str = "") -> int:
 
 
 def escape_character(text: str) -> bytes:
-    """Returns the control character for ``^O``, or nothing for ``none``. Raises ``UsageFailure``."""
+    """Convert a text such as ``^O`` to its control character; ``none`` gives ``b""``.
+
+    Raises ``UsageFailure`` for any other text.
+    """
     if text == "none":
         return b""
     if len(text) == 2 and text[0] == "^" and "@" <= text[1].upper() <= "_":

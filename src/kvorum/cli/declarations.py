@@ -1,6 +1,6 @@
 """Generates the table of commands from the declared methods. Commands never import this module.
 
-Pure, except for importing the ``methods`` modules of all packages. Equal declarations give equal bytes.
+Pure, except for importing the ``methods`` modules of all packages. The output is deterministic.
 """
 
 from __future__ import annotations
@@ -41,9 +41,9 @@ def all_methods() -> tuple[Method, ...]:
 
 
 def build(methods: Iterable[Method]) -> dict[str, Any]:
-    """Returns the table.
+    """Returns the content of ``commands.json`` for these methods.
 
-    Raises ``ValueError`` for a repeated command, or a reference to something unknown.
+    Raises ``ValueError`` if a command is declared twice, or refers to an unknown parameter, method or output.
     """
     entries: dict[str, Any] = {}
     commands: dict[str, dict[str, Any]] = {}
@@ -160,7 +160,7 @@ def _method(method: Method) -> dict[str, Any]:
 
 
 def _resolved(part: Mapping[str, Any], schema: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns a property with its ``$ref`` resolved, and without the ``null`` of an optional one."""
+    """Simplify a JSON schema property: resolve its ``$ref``, and drop ``null`` from its choices."""
     found = dict(part)
     if isinstance(reference := found.get("$ref"), str):
         found = {**schema["$defs"][reference.rpartition("/")[2]], **found}
@@ -186,7 +186,11 @@ def _parameter(part: Mapping[str, Any], required: bool) -> dict[str, Any]:
 
 
 def fold_families(parameters: Mapping[str, Any]) -> dict[str, Any]:
-    """Replace ``net0`` … ``net31`` by one ``net[n]`` with ``count`` 32, if they are equal and begin at 0."""
+    """Fold numbered parameters such as ``net0`` … ``net31`` into one entry ``net[n]`` with ``count`` 32.
+
+    A family is folded only if its numbers run from 0 without gaps, and its members differ in nothing but
+    their descriptions.
+    """
     families: dict[str, list[int]] = {}
     for name in parameters:
         if match := _NUMBERED.fullmatch(name):

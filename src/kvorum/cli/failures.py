@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 
 
 class CommandFailure(Exception):
-    """The command did not do what was requested. ``str()`` is the text for the user."""
+    """The base class of the errors that end a command. ``str()`` gives the message for the user."""
 
     exit_status = 255
 

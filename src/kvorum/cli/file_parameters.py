@@ -54,7 +54,7 @@ def contents(program: str, parameters: Mapping[str, str | list[str]]) -> dict[st
 
 
 def _content(name: str, value: str) -> str:
-    """Returns a file's text. Windows programs write UTF-16 with a byte-order mark, or Windows-1252."""
+    """Returns a file's text. Files from Windows (UTF-16 with a BOM, or Windows-1252) are decoded too."""
     from kvorum.core import plain_text  # imported late: it is slow to load, and few commands read a file
 
     try:

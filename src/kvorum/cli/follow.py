@@ -27,7 +27,7 @@ OK, FAILED, LEFT = 0, 255, 130
 
 
 class Bar(Protocol):
-    """Shows the progress."""
+    """The interface of a progress bar."""
 
     def update(self, fraction: float, text: str) -> None:
         """Show the progress from 0 to 1."""
@@ -111,7 +111,7 @@ class _Watched:
             self._pause(pause_s)
 
     def _listen(self, bar: Bar, quiet: bool) -> str | None:
-        """Print what the daemon streams. Returns the task's status, or ``None`` if polling is needed."""
+        """Print the task's event stream. Returns the final status, or ``None`` if the caller must poll."""
         if not self._streams:
             return None
         try:

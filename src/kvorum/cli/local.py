@@ -15,7 +15,7 @@ VERB = "LOCAL"
 
 
 class LocalCommand(NamedTuple):
-    """A local command. ``source`` is the ``module:function`` that returns its output for its parameters."""
+    """A command that runs in the CLI process. ``source`` names its function as ``module:function``."""
 
     name: str
     summary: str
@@ -67,7 +67,7 @@ LOCAL: tuple[LocalCommand, ...] = (
 
 
 def text(source: str, parameters: Mapping[str, object]) -> str:
-    """Returns the output of a local command. Its function's errors, such as ``KvorumError``, pass through."""
+    """Call the function ``source`` of a local command, and return its output. Its exceptions propagate."""
     from importlib import import_module
 
     module, _, function = source.partition(":")

@@ -64,7 +64,7 @@ def main(prog: str | None = None, argv: Sequence[str] | None = None) -> int:
 
 
 def places() -> Paths:
-    """Returns the paths of the installed node, or of the ``kvorum serve`` in ``KVORUM_ROOT``."""
+    """Returns the node's file paths: those below ``KVORUM_ROOT`` if that is set, else the system's."""
     root = os.environ.get(ROOT_VARIABLE)
     return Paths.under(Path(root)) if root else Paths.system()
 
@@ -140,7 +140,7 @@ class _Run:
         return 0
 
     def _command(self, table: Table) -> int:
-        """Run a command of the table, which is one call of the API."""
+        """Look up the command in the table, parse its arguments, and run it."""
         entry, rest = table.find(self._program, self._words)
         before_dashes = rest[: rest.index("--")] if "--" in rest else rest
         if {"--help", "-h", "-help"} & set(before_dashes):

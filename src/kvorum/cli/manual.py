@@ -42,7 +42,7 @@ class Command:
 
 
 def pages(table: Table, version: str, kvorum: Sequence[Command]) -> dict[str, str]:
-    """Returns the page of each program by its name.
+    """Maps each program's name to its man page.
 
     The argument ``kvorum`` lists the commands of the program ``kvorum``, which are not in the table
     (``lab.manual``).

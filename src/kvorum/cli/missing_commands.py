@@ -1,4 +1,4 @@
-"""Documented commands of Proxmox VE that Kvorum does not have, each with a sentence that says what to use."""
+"""Documented Proxmox VE commands that Kvorum lacks, each with a message that says what to use instead."""
 
 from __future__ import annotations
 
@@ -57,6 +57,6 @@ SENTENCES: Mapping[str, str] = {
 
 
 def sentence(program: str, words: Sequence[str]) -> str:
-    """Returns the sentence for the command at the start of ``words``, or "" if there is none."""
+    """Returns the message for the unsupported command that ``words`` begin with, or "" for other commands."""
     found = (SENTENCES.get(" ".join([program, *words[:depth]])) for depth in (1, 2))
     return next((text for text in found if text), "")

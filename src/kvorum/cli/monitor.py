@@ -13,9 +13,10 @@ _LEAVE = frozenset(("quit", "q", "exit"))
 
 
 def talk(vmid: str, command: str = "") -> str:
-    """Returns the answer to ``command``. Without a command, runs each input line until EOF or ``quit``.
+    """Run a monitor command and return its output. Without ``command``, run each line of standard input.
 
-    Raises ``CallRefused`` if the guest does not run, and for a refused ``command``.
+    Reading ends at EOF or ``quit``. Raises ``CallRefused`` if the guest is not running, or if the API refuses
+    ``command``.
     """
     if not vmid.isdigit():
         raise UsageFailure(f"400 Parameter verification failed.\nvmid: '{vmid}' is not a whole number")

@@ -1,4 +1,4 @@
-"""Defines documented options that a command has and its API method lacks, and converts them.
+"""Defines options that exist only on the command line, and translates them for the API method.
 
 ``OPTIONS`` has the format of ``commands.json``. An option in it overrides the method's parameter of the same
 name.
@@ -90,7 +90,10 @@ _CONVERTERS: Mapping[str, Callable[[Table, Entry, Given], Entry]] = {
 
 
 def converted(table: Table, entry: Entry, given: Given) -> Entry:
-    """Convert a command's own options in ``given``; returns the entry with the method to call."""
+    """Translate the command-line-only options in ``given`` to API parameters, in place.
+
+    Returns the command's entry. Its method may be another one than in ``entry``, as with ``--dry-run``.
+    """
     name = f"{entry.program} {entry.name}"
     for option, why in _WITHOUT_EFFECT.get(name, {}).items():
         if given.parameters.pop(option, "0") != "0":

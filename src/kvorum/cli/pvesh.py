@@ -109,7 +109,10 @@ def call(
 
 
 def listing(table: Table, client: Client, path: str) -> str:
-    """``pvesh ls``: one line per child, with ``D`` if it has children and ``r w c d`` for its methods.
+    """``pvesh ls``: one line for each child of the path, preceded by its flags.
+
+    ``D`` marks a child that has children itself. ``r``, ``w``, ``c`` and ``d`` stand for GET, PUT, POST and
+    DELETE.
 
     Raises ``NoSuchHandler`` if the path does not exist.
     """

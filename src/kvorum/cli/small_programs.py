@@ -1,6 +1,7 @@
 """Programs that are not in the table of commands: ``pveversion``, ``pvereport`` and ``pct``.
 
-Existing scripts often begin by calling the first two, and call ``pct list`` along with ``qm list``.
+Existing scripts often begin by calling ``pveversion`` or ``pvereport``, and call ``pct list`` along with ``qm
+list``.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from kvorum.cli.failures import CommandFailure, UsageFailure
 
 
 def _version(words: Sequence[str], client: Client, node: str) -> str:
-    """Returns the version of the API that this node follows, in the format that scripts parse."""
+    """Returns the output of ``pveversion``: the compatible API version, in the format that scripts parse."""
     import platform
 
     from kvorum.node.report import packages

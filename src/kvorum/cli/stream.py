@@ -23,7 +23,7 @@ Event: TypeAlias = tuple[str, dict[str, object]]
 
 
 class NoStream(Exception):
-    """There is no stream, or it was interrupted. ``forever`` means that retrying won't help."""
+    """Raised if the event stream can't be opened or breaks off. ``forever`` means a retry won't help."""
 
     def __init__(self, text: str, *, forever: bool = False) -> None:
         super().__init__(text)
@@ -31,7 +31,7 @@ class NoStream(Exception):
 
 
 def task_events(path: Path, upid: str, shown: int) -> Iterator[Event]:
-    """Yields a task's events after line ``shown`` until the stream ends. Raises ``NoStream``."""
+    """Yields a task's events, skipping the first ``shown`` log lines. Raises ``NoStream`` on failure."""
     request = [
         f"GET /api2/events?task={quote(upid)} HTTP/1.1",
         "Host: localhost",
@@ -70,7 +70,10 @@ def _body(answer: BinaryIO) -> Iterator[bytes]:
 
 
 def _events(pieces: Iterator[bytes]) -> Iterator[Event]:
-    """Yields the events in a body (WHATWG HTML, 9.2). Comments and invalid JSON are skipped."""
+    """Parse a server-sent event stream (WHATWG HTML, 9.2), and yield each event's name and data.
+
+    Comments, and events whose data is not a JSON object, are skipped. Invalid JSON raises ``ValueError``.
+    """
     rest = b""
     for piece in pieces:
         *blocks, rest = (rest + piece).split(b"\n\n")

@@ -71,7 +71,7 @@ class MethodEntry(NamedTuple):
     task: bool = False
     columns: tuple[str, ...] = ()
     open: bool = False
-    """Whether other parameters than the listed ones are allowed."""
+    """Whether the method also accepts parameters that are not listed."""
 
     def parameter(self, name: str) -> Parameter | None:
         """Returns the parameter with this name, which may belong to a numbered family, or ``None``."""
@@ -86,7 +86,10 @@ class MethodEntry(NamedTuple):
 
 
 class Entry(NamedTuple):
-    """One command: ``program name ARGUMENTS`` calls ``method`` (for the verb ``LOCAL`` see ``local``)."""
+    """One command, such as ``qm start``, and the API method that it calls.
+
+    If the method's verb is ``LOCAL``, the command calls a local function instead; see the module ``local``.
+    """
 
     program: str
     name: str
@@ -142,7 +145,7 @@ class Table:
         """Returns the command at the start of ``words``, and the remaining words.
 
         A subcommand may be shortened to any unique prefix. Raises ``UsageFailure`` if the command is unknown
-        or ambiguous, and ``CommandFailure`` if Proxmox VE has it and Kvorum uses something else.
+        or ambiguous, and ``CommandFailure`` for a Proxmox VE command that Kvorum does not have.
         """
         if sentence := missing_commands.sentence(program, words):
             raise CommandFailure(sentence)

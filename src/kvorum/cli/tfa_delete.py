@@ -7,7 +7,7 @@ from kvorum.cli.main import places
 
 
 def delete(userid: str, id: str = "") -> str:
-    """Remove the factor ``id``, or all factors of the user. Without ``id``, returns a line per factor."""
+    """Remove the factor ``id``. Without ``id``, remove all the user's factors and return a line for each."""
     client, path = Client(places().daemon_socket), f"/access/tfa/{quote(userid)}"
     if id:
         client.call("DELETE", f"{path}/{quote(id)}")

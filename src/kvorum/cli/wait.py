@@ -11,9 +11,10 @@ from kvorum.cli.main import local_node, places
 
 
 def until_stopped(vmid: str, timeout: str = "") -> str:
-    """Return when the guest is not running on this node. Raises ``CommandFailure`` after ``timeout`` seconds.
+    """Wait until the guest is no longer running on this node.
 
-    Raises ``CallRefused`` if the guest does not exist.
+    Raises ``CommandFailure`` if the guest is still running after ``timeout`` seconds, and ``CallRefused`` if
+    it does not exist.
     """
     for name, value in (("vmid", vmid), ("timeout", timeout or "0")):
         if not value.isdigit():

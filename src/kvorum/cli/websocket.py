@@ -107,9 +107,10 @@ class WebSocketClient:
         self._rest.clear()
 
     def _frame(self) -> tuple[int, bytes] | None:
-        """Take the first frame; returns ``None`` while it is incomplete.
+        """Remove the first frame from the buffer, and return its opcode and payload.
 
-        Frames of a server are not masked.
+        Returns ``None`` if the frame is still incomplete. No unmasking is needed, because servers don't mask
+        their frames.
         """
         rest = self._rest
         if len(rest) < 2:
@@ -129,7 +130,7 @@ class WebSocketClient:
         return frame
 
     def _send(self, code: int, data: bytes) -> None:
-        """Send one frame with a mask, as clients must."""
+        """Send one frame. It is masked, as RFC 6455 requires of clients."""
         length = len(data)
         if length < 126:
             size = bytes([0x80 | length])

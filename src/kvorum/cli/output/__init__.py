@@ -81,15 +81,15 @@ CONSOLE = "console"
 
 
 def known(output: str) -> bool:
-    """Returns whether a declaration may use this output."""
+    """Returns whether ``output`` names an output format that a ``Command`` may declare."""
     return output in ("", CONSOLE) or output.replace("_", " ").replace("-", " ") in _PRINTERS
 
 
 def remarks(entry: Entry, answer: object) -> list[str]:
-    """Return warnings about the result of a command, each as a sentence.
+    """Return the warnings to print after a command's result.
 
-    They concern problems of guests and HA rules, and limits of HA for a guest that was just added. They go to
-    stderr, since scripts compare the whole text ``status: running``.
+    They report problems of guests and HA rules, and what HA can't do for a guest that was just added. They go
+    to stderr, because scripts compare all of stdout with a text such as ``status: running``.
     """
     if (entry.program, entry.name) == ("ha-manager", "add") and isinstance(answer, dict):
         return [f"WARN: {sentence}" for sentence in answer.get("warnings", ())]

@@ -1,4 +1,4 @@
-"""The special formats of ``pveum``."""
+"""The output formats of ``pveum`` commands."""
 
 from __future__ import annotations
 

@@ -28,7 +28,7 @@ def table(value: object, shown: Presentation) -> str:
 
 
 def visible_columns(rows: Sequence[dict[str, object]], declared: Sequence[str]) -> list[str]:
-    """Returns the columns with any value: first the declared ones, then the others as they occur."""
+    """Returns the columns that have a value in any row: the declared ones first, then the rest as found."""
     filled = {name: None for row in rows for name, item in row.items() if item is not None}
     return [n for n in declared if n in filled] + [n for n in filled if n not in declared]
 
@@ -90,5 +90,5 @@ def draw(header: Sequence[str], rows: Sequence[Sequence[str]], shown: Presentati
 
 
 def _is_number(text: str) -> bool:
-    """Returns whether a cell has a number, also with a unit, such as ``1.50 GiB``, ``3%`` and ``2h 5m``."""
+    """Returns whether a cell is numeric. Units are allowed, as in ``1.50 GiB``, ``3%`` and ``2h 5m``."""
     return all(_NUMBER.fullmatch(part) for part in text.split(" "))

@@ -1,4 +1,4 @@
-"""Results for other programs: JSON, formatted JSON, and YAML."""
+"""The machine-readable output formats: JSON, indented JSON, and YAML."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The special formats of ``qm``, which scripts parse."""
+"""The output formats of ``qm`` commands. Scripts parse this output."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def status(value: object, shown: Presentation) -> str:
 def config(value: object, shown: Presentation) -> str:
     """``qm config``: ``key: value``, sorted, without the digest.
 
-    Line breaks in the description are encoded.
+    The description is percent-encoded, so that it stays on one line.
     """
     if not isinstance(value, dict):
         return table(value, shown)
@@ -54,7 +54,7 @@ def config(value: object, shown: Presentation) -> str:
 
 
 def _encode_description(text: str) -> str:
-    """Percent-encode everything except printable ASCII, and also ``%`` and ``:``, for a line-based format."""
+    """Percent-encode ``%``, ``:`` and all characters that are not printable ASCII, such as line breaks."""
     return "".join(c if " " <= c <= "~" and c not in "%:" else quote(c) if c != ":" else "%3A" for c in text)
 
 
@@ -111,7 +111,7 @@ def snapshots(value: object, shown: Presentation) -> str:
 
 
 def leftovers(value: object, shown: Presentation) -> str:
-    """``qm disk leftovers``: one sentence for each leftover."""
+    """``qm disk leftovers``: one line of explanation for each leftover found on this node."""
     rows = value if isinstance(value, list) else []
     return (
         "".join(f"{row['why']}\n" for row in rows if isinstance(row, dict)) or "no leftovers on this node\n"

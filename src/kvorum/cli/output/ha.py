@@ -1,4 +1,4 @@
-"""The special formats of ``ha-manager``, which scripts parse."""
+"""The output formats of ``ha-manager`` commands. Scripts parse this output."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def _cell(value: object) -> str:
 
 
 def move(value: object, shown: Presentation) -> str:
-    """``ha-manager migrate`` and ``relocate``: lists the other guests that move along.
+    """``ha-manager migrate`` and ``relocate``: lists the other guests that move with this one.
 
     Raises ``CommandFailure`` if an HA rule keeps the guest apart from a guest on the target.
     """
@@ -93,7 +93,7 @@ def move(value: object, shown: Presentation) -> str:
 
 
 def trouble(row: Mapping[str, object]) -> str:
-    """Returns the problem that a status row reports, prefixed with the resource id unless it contains it."""
+    """Returns the problem in a status row. The resource id is prepended if the message does not name it."""
     sentence, sid = str(row["kvorum-trouble"]), str(row.get("sid", ""))
     return sentence if sid in sentence else f"{sid}: {sentence}"
 

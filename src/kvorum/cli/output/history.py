@@ -1,4 +1,4 @@
-"""The special formats of ``pvecm config``."""
+"""The output formats of ``pvecm config`` commands."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from kvorum.cli.output.boxes import table
 def rows(value: object, shown: Presentation) -> str:
     """``pvecm config history``: one line per revision, newest first.
 
-    A missing file has a dash as its size.
+    The size is a dash for a revision in which the file did not exist.
     """
     found = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
     if not found:

@@ -69,7 +69,10 @@ _BY_PATH: Mapping[str, Mapping[str, Renderer]] = {
 
 
 def readable(path: str, answer: object) -> object:
-    """Returns a method's answer with its numbers formatted for people. ``path`` has the placeholders."""
+    """Returns a method's answer with its numbers formatted for people.
+
+    ``path`` is the method's path template, such as ``/nodes/{node}/qemu``.
+    """
     renderers = _BY_PATH.get(path)
     if renderers is None:
         return answer

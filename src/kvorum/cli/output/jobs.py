@@ -1,4 +1,4 @@
-"""The special formats of ``pvesr``, which scripts parse."""
+"""The output formats of ``pvesr`` commands. Scripts parse this output."""
 
 from __future__ import annotations
 

@@ -8,7 +8,7 @@ from kvorum.cli.arguments import Presentation
 
 
 def status(value: object, shown: Presentation) -> str:
-    """Returns two tables and the warnings."""
+    """Returns a table of the links, a table of the clock offsets, and the warnings."""
     links = [
         [
             *(str(row.get(key)) for key in ("node", "to", "link", "address", "to_address")),

@@ -1,4 +1,4 @@
-"""The special formats of ``pvesm``."""
+"""The output formats of ``pvesm`` commands."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def allocated(value: object, shown: Presentation) -> str:
 
 
 def scanned(value: object, shown: Presentation) -> str:
-    """``pvesm scan``: what a server or the node offers, a line each, with the name first."""
+    """``pvesm scan``: one line for each share, export or pool that was found, starting with its name."""
     return table(value, shown._replace(border=False, header=False))
 
 
@@ -67,7 +67,7 @@ def _test(result: object) -> str:
 
 
 def _columns(rows: list[list[str]], left: int) -> str:
-    """Returns aligned columns: the first ``left`` ones to the left, the others to the right."""
+    """Format rows as columns. The first ``left`` columns are left-aligned, the others right-aligned."""
     widths = [max(len(row[i]) for row in rows) for i in range(len(rows[0]))]
     lines = (
         " ".join(
