@@ -20,23 +20,23 @@ _MANAGER = "org.freedesktop.systemd1.Manager"
 
 
 class SystemdError(KvorumError):
-    """systemd refused a request, or a job failed. The sentence names the unit."""
+    """systemd refused a request, or a job failed. The message says what failed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Unit:
-    """The state of a unit, in systemd's words."""
+    """The state of a unit, as systemd reports it."""
 
     name: str
     description: str
     load: str
-    """``loaded``, ``not-found``, ``masked``, …"""
+    """The load state, such as ``loaded``, ``not-found`` or ``masked``."""
     active: str
-    """``active``, ``inactive``, ``failed``, ``activating``, …"""
+    """The active state, such as ``active``, ``inactive``, ``failed`` or ``activating``."""
     sub: str
-    """``running``, ``dead``, ``exited``, …"""
+    """The sub-state, such as ``running``, ``dead`` or ``exited``."""
     file: str
-    """``enabled``, ``disabled``, ``static``, ``masked``, …, or ``not-found`` if the unit does not exist."""
+    """The unit file state, such as ``enabled``, ``disabled`` or ``masked``; ``not-found`` for no unit."""
 
 
 class Systemd:
@@ -168,7 +168,7 @@ class Systemd:
     ) -> None:
         """Move running processes into a new scope.
 
-        Its ``name`` ends in ``.scope``. The properties are those of systemd.resource-control(5) by their
+        ``name`` must end in ``.scope``. The properties are those of systemd.resource-control(5) by their
         D-Bus names, such as ``CPUWeight: Variant("t", 100)``.
         """
         from dbus_fast import Variant
@@ -178,7 +178,7 @@ class Systemd:
         await self._wait(name, "StartTransientUnit", "ssa(sv)a(sa(sv))", [name, "fail", values, []], timeout)
 
     async def set_properties(self, unit: str, properties: Mapping[str, Variant]) -> None:
-        """Change a running unit's properties until it ends. Raises ``SystemdError``."""
+        """Change a running unit's properties at runtime only. Raises ``SystemdError`` if that fails."""
         values = [[key, value] for key, value in properties.items()]
         await self._manager("SetUnitProperties", "sba(sv)", [unit, True, values])
 
