@@ -221,12 +221,14 @@ VIM, NANO = _editor("vim", "vim.tiny"), _editor("nano")
 
 @pytest.mark.skipif(VIM is None, reason="vim is not installed: packaging/host-packages names it")
 async def test_vim_writes_the_file_once(face: Face, tmp_path: Path) -> None:
+    """Vim first renames the file to a backup. Below /tmp it would skip that, unlike in /etc/pve."""
     assert VIM is not None
     await face.sh("echo old > f", check=True)
     async with face.watched() as seen:
         steps = [(b"old", b":s/old/edited/\r"), (b"edited", b":wq\r")]
-        await asyncio.to_thread(at_terminal, [VIM, "f"], face.place, tmp_path, steps)
-    assert [content for path, content in seen if path == "f"] == [EDITED]
+        argv = [VIM, "+set backupskip=", "f"]
+        await asyncio.to_thread(at_terminal, argv, face.place, tmp_path, steps)
+    assert [content for path, content in seen if path == "f"] == [None, EDITED]
     assert face.client.names("") == ("f", "nodes", "priv", "ready", store_face.END), "no swap, no backup"
 
 
