@@ -51,7 +51,7 @@ UNUSED = (
 )
 """Dependencies that only an installed system needs. They are not unpacked."""
 MODULES = (
-    "virtio_pci", "virtio_console", "virtio_blk", "virtio_scsi", "sd_mod", "ata_piix", "ahci",
+    "virtio_pci", "virtio_console", "virtio_blk", "virtio_scsi", "sd_mod", "ata_piix",
     "virtio_net", "virtio_rng", "virtio_balloon", "evdev", "button",
 )  # fmt: skip
 COMPILE_TIMEOUT_S = 120.0
