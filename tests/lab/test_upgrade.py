@@ -99,7 +99,7 @@ def checkout() -> Path:
 def seen(old: World, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Seen]:
     """The cluster after the rolling upgrade."""
     cluster, walker = old.cluster, make_walker(old.cluster)
-    with walker.watched() as watches:
+    with walker.watched(echo_interval_s=0.2) as watches:
         walker.start(watches)
         begun = time.monotonic()
         keep(old, walker.vmid, watches)

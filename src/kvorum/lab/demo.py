@@ -23,7 +23,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.lab import plan
 from kvorum.lab.client import Lab, LabError
 from kvorum.lab.demo_figures import Chunk, Leg, audit, counts, downtime_ms, longest_gap_s, round_trip
-from kvorum.lab.demo_watch import EchoWatch, PageWatch, SerialWatch, in_order
+from kvorum.lab.demo_watch import ECHO_INTERVAL_S, EchoWatch, PageWatch, SerialWatch, in_order
 from kvorum.lab.guest.ring import address_of
 from kvorum.lab.image import ImageFailed, build
 
@@ -162,12 +162,13 @@ class Demonstration:
         return made
 
     @contextmanager
-    def watched(self) -> Iterator[Watches]:
+    def watched(self, echo_interval_s: float = ECHO_INTERVAL_S) -> Iterator[Watches]:
         """Watch the guest while the block runs."""
         lab, path = self._stage.lab, f"/run/qemu-server/{self.vmid}.serial0"
         with ExitStack() as stack:
             serial = {node: SerialWatch(lab, node, path) for node in self._stage.nodes}
-            watches = Watches(serial, EchoWatch(lab, self.address), PageWatch(lab, self.address))
+            echo = EchoWatch(lab, self.address, echo_interval_s)
+            watches = Watches(serial, echo, PageWatch(lab, self.address))
             for watch in (*serial.values(), watches.echo, watches.page):
                 stack.enter_context(watch)
             yield watches

@@ -40,7 +40,7 @@ while True:
         break
     except OSError:
         pass
-    time.sleep(0.005)
+    time.sleep(0.02)
 """
 
 
@@ -112,10 +112,11 @@ class SerialWatch(Watch):
 
 
 class EchoWatch(Watch):
-    """Sends a hundred packets per second to the guest's echo port, and records when answers arrive."""
+    """Sends a packet to the guest's echo port every ``interval_s``, and records when answers arrive."""
 
-    def __init__(self, lab: Lab, address: str) -> None:
+    def __init__(self, lab: Lab, address: str, interval_s: float = ECHO_INTERVAL_S) -> None:
         super().__init__()
+        self._interval_s = interval_s
         self._socket = lab.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self._peer = (address, 7)
         self.arrivals: list[float] = []
@@ -141,7 +142,7 @@ class EchoWatch(Watch):
                 self._next += 1
             except (BlockingIOError, OSError):
                 pass  # no route or neighbour yet: the missing echo is itself a measurement
-            due += ECHO_INTERVAL_S
+            due += self._interval_s
             while (left := due - time.monotonic()) > 0:
                 if select.select([self._socket], [], [], left)[0]:
                     self._receive()
