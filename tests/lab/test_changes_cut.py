@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 import pytest
 from change_cases import CHANGES, Case, every, sample
 from change_walk import Walk
+from depth import thorough
 from lab_cluster import Cluster
 
 from kvorum.lab.plan import Plan
@@ -42,6 +43,7 @@ def walk(lab: Lab, chosen: list[Case]) -> None:
 
 @pytest.mark.skipif(SOAK or bool(ONLY), reason="all of them are walked")
 @pytest.mark.timeout(600)
+@thorough
 def test_a_sample_of_faults_leaves_all_or_nothing(make_lab: Callable[[Plan], Lab]) -> None:
     walk(make_lab(Plan(3)), sample(SEED, SAMPLED))
 

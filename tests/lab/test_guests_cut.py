@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
 import pytest
+from depth import thorough
 from guest_walk import CHANGES, Case, Walk
 from lab_cluster import Cluster
 
@@ -48,6 +49,7 @@ def carry_out(walk: Walk, cases: Iterable[Case]) -> None:
 
 @pytest.mark.skipif(SOAK or bool(ONLY), reason="all of them are walked")
 @pytest.mark.timeout(300)
+@thorough
 def test_a_sample_of_power_cuts_leaves_the_guest_consistent(walk: Walk) -> None:
     carry_out(walk, walk.sample(SEED, SAMPLED))
 

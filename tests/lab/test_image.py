@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+from depth import thorough
 
 from kvorum.lab import image
 from kvorum.lab.guest import ring
@@ -21,6 +22,7 @@ from kvorum.lab.guest import ring
 MAC = "52:54:00:6b:12:34"
 BOOT_DEADLINE_S = 60.0
 pytestmark = [
+    thorough,
     pytest.mark.timeout(600),
     pytest.mark.skipif(shutil.which("qemu-system-x86_64") is None, reason="qemu-system-x86 is not installed"),
 ]
@@ -55,12 +57,10 @@ class Guest:
         drives: list[str] = []
         for number, name in enumerate(("own", "second")):
             drives += ["-drive", f"file={directory}/{name}.qcow2,format=qcow2,if=none,id=d{number}"]
-            kind = {"virtio": "virtio-blk-pci", "scsi": "scsi-hd", "sata": "ide-hd"}[bus]
-            unit = f",bus=ahci.{number}" if bus == "sata" else ""
+            kind = {"virtio": "virtio-blk-pci", "scsi": "scsi-hd", "ide": "ide-hd"}[bus]
+            unit = f",bus=ide.{number}" if bus == "ide" else ""
             drives += ["-device", f"{kind},drive=d{number},bootindex={number}{unit}"]
-        controller = {"scsi": ["-device", "virtio-scsi-pci"], "sata": ["-device", "ahci,id=ahci"]}.get(
-            bus, []
-        )
+        controller = ["-device", "virtio-scsi-pci"] if bus == "scsi" else []
         argv = ["qemu-system-x86_64", "-accel", "tcg", "-m", "256", "-nodefaults", "-display", "none"]
         argv += ["-serial", "stdio", "-qmp", f"unix:{self.qmp_path},server=on,wait=off", *controller, *drives]
         argv += ["-netdev", f"user,id=n,net=198.19.0.0/16,host=198.19.0.2,{forwards}"]
@@ -225,7 +225,7 @@ def shut_down_by_the_agent(guest: Guest) -> None:
 
 
 @pytest.mark.parametrize(
-    ("bus", "switch_off"), [("scsi", press_the_power_button), ("sata", shut_down_by_the_agent)]
+    ("bus", "switch_off"), [("scsi", press_the_power_button), ("ide", shut_down_by_the_agent)]
 )
 def test_the_guest_boots_from_other_buses_and_shuts_down_on_request(
     disks: Path, bus: str, switch_off: Callable[[Guest], None]

@@ -152,6 +152,8 @@ os._exit(0)
     assert lab.exec("n1", ["python3", "-c", script], check=True).stdout == "21\n"
     count = """
 import sqlite3
+
+pytestmark = thorough
 base = sqlite3.connect('/var/lib/pve-cluster/probe.db')
 print(base.execute('select count(*) from t').fetchone()[0])
 """

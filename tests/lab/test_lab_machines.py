@@ -5,8 +5,11 @@ import subprocess
 import time
 
 import pytest
+from depth import thorough
 
 from kvorum.lab import LabError
+
+pytestmark = thorough
 
 CAP_SYS_TIME = 25
 

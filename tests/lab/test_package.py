@@ -13,6 +13,7 @@ from pathlib import Path
 
 import builder_traces
 import pytest
+from depth import thorough
 
 from kvorum.lab import kernel, plan
 from kvorum.lab.rootfs import cached_root, dependencies, in_root
@@ -87,6 +88,7 @@ def test_the_package_has_the_page_and_the_completions(content: Path) -> None:
         assert f" {path.name}" in path.read_text().splitlines()[-1]
 
 
+@thorough
 def test_two_builds_are_equal(tmp_path: Path) -> None:
     """The builds are uncompressed, because xz is deterministic and takes longer than all other steps."""
     build = (

@@ -14,6 +14,7 @@ import time
 from collections.abc import Callable, Sequence
 
 import pytest
+from depth import thorough
 from lab_cluster import FINGERPRINT, Cluster, _links, address, join
 
 from kvorum.cluster.qdevice.changes import REMOVE, SETUP
@@ -257,6 +258,7 @@ def test_both_nodes_stay_writable_without_the_qdevice(pair: Cluster) -> None:
     healed(pair)
 
 
+@thorough
 def test_a_third_node_joins_and_leaves_with_advice_on_the_qdevice(pair: Cluster) -> None:
     lab = pair.lab
     healed(pair)
@@ -348,6 +350,7 @@ def removed(pair: Cluster) -> str:
 
 
 @pytest.mark.parametrize(("kind", "step", "fault"), CUTS if SOAK else random.Random(SEED).sample(CUTS, 1))
+@thorough
 def test_a_change_hit_by_a_fault_is_applied_or_reverted_and_a_retry_works(
     pair: Cluster, kind: str, step: str, fault: str
 ) -> None:

@@ -11,9 +11,10 @@ import os
 import subprocess
 
 import pytest
+from depth import THOROUGH
 from lab_cluster import Cluster
 
-SECONDS = 60 if os.environ.get("KVORUM_SOAK") else 15
+SECONDS = 60 if os.environ.get("KVORUM_SOAK") else 15 if THOROUGH else 6
 FILES = 4
 READERS = 3
 

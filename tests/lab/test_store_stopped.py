@@ -7,10 +7,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
+from depth import THOROUGH
 from lab_cluster import Cluster
 
 pytestmark = pytest.mark.timeout(600)
-KILLS = 12
+KILLS = 12 if THOROUGH else 6
 _SHELL = """
 i=0
 while ! read -t 0; do

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 import pytest
+from depth import thorough
 
 from kvorum.server import packages
 
@@ -525,11 +526,18 @@ ELSEWHERE = {
     "POST /kvorum/cluster/adopt": "one write of the store's own; test_adopt.py",
 }
 """Declared tasks that are not killed here, and why."""
+LEFT_TO_CI = {
+    "create", "create by import", "add a disk", "move a disk, switched off", "snapshot", "shutdown",
+    "start all", "stop all", "migrate switched off", "look for disks", "reset", "suspend", "resume",
+    "free a volume", "stop a service", "restart a service", "reload a service",
+}  # fmt: skip
+"""Kinds that create nothing, or that are cleaned up like another kind which always runs."""
 
 
 def test_no_declared_task_is_left_out() -> None:
     declared = {f"{method.verb} {method.path}" for method in packages.methods() if method.task}
     assert declared == {kind.declared for kind in KINDS.values()} | ELSEWHERE.keys()
+    assert KINDS.keys() > LEFT_TO_CI
 
 
 @pytest.fixture
@@ -550,7 +558,9 @@ _NUMBERS = iter(range(8500, 8600))
 
 
 @pytest.mark.timeout(4 * 3600 if SOAK else 300)
-@pytest.mark.parametrize("name", KINDS)
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=thorough if name in LEFT_TO_CI else ()) for name in KINDS]
+)
 def test_a_task_whose_daemon_is_killed_is_marked_and_leaves_no_leftovers(
     cluster: Cluster, vmid: int, name: str
 ) -> None:

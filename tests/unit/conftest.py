@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+from collections.abc import Iterator
 from functools import cache
 
 import pytest
@@ -18,7 +19,9 @@ def _rsa_key(number: int, *bits: int) -> certificates.Pair:
 
 
 @pytest.fixture(autouse=True)
-def reused_rsa_keys(monkeypatch: pytest.MonkeyPatch) -> None:
+def reused_rsa_keys() -> Iterator[None]:
     """Gives every test the same sequence of ticket keys, because each new key takes a tenth of a second."""
     numbers = itertools.count()
-    monkeypatch.setattr(certificates, "make_rsa", lambda *bits: _rsa_key(next(numbers), *bits))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(certificates, "make_rsa", lambda *bits: _rsa_key(next(numbers), *bits))
+        yield
