@@ -46,6 +46,8 @@ class Deliveries:
         self._busy: dict[str, asyncio.Task[None]] = {}
         self._changed = asyncio.Event()
         self._numbers = itertools.count()
+        self._adding = asyncio.Lock()
+        """Keeps ``run`` from loading a file that ``put`` is still adding, which would be sent twice."""
 
     @property
     def waiting(self) -> tuple[Waiting, ...]:
@@ -63,13 +65,15 @@ class Deliveries:
         now = self._clock()
         id = f"{time.time_ns():x}-{next(self._numbers)}"
         new = Waiting(id, target, notification, now, mailto)
-        await self._store(new)
-        self._waiting[id] = new
+        async with self._adding:
+            await self._store(new)
+            self._waiting[id] = new
         self._changed.set()
 
     async def run(self) -> None:
         """Deliver notifications until cancelled."""
-        self._waiting = {**await asyncio.to_thread(self._load), **self._waiting}
+        async with self._adding:
+            self._waiting = {**await asyncio.to_thread(self._load), **self._waiting}
         try:
             while True:
                 self._changed.clear()

@@ -282,3 +282,29 @@ def test_the_full_name_is_found_without_a_name_server(tmp_path: Path) -> None:
     assert full_name("n1", hosts) == "n1"
     hosts.write_text("127.0.0.1 localhost\n192.0.2.1 n11.example.com n1.example.com n1 # n1.other\n")
     assert full_name("n1", hosts) == "n1.example.com"
+
+
+async def test_a_notification_that_arrives_while_the_queue_is_loaded_is_sent_once(tmp_path: Path) -> None:
+    sent: list[Waiting] = []
+
+    async def send(each: Waiting) -> None:
+        sent.append(each)
+
+    class Slow(Deliveries):
+        async def _store(self, each: Waiting) -> None:
+            await super()._store(each)
+            work.append(asyncio.create_task(self.run()))
+            await asyncio.wait(work, timeout=0.2)  # time in which the file could be loaded and sent
+
+    work: list[asyncio.Task[None]] = []
+    node = Node(tmp_path, relay(25))
+    await node.store.write("notifications.cfg", node.config)
+    node.deliveries = Slow(node.queue, send, node.notes.append, lambda: node.now)
+    notifier = Notifier(
+        node.store, Senders(node.store, "n1", node.sendmail), node.deliveries, lambda: node.now
+    )
+    await notifier.tell(EVENT)
+    await node.settled()
+    work[0].cancel()
+    await asyncio.gather(*work, return_exceptions=True)
+    assert len(sent) == 1
