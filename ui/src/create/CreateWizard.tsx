@@ -30,6 +30,8 @@ export default function CreateWizard({ cluster, node, onClose }: { cluster: Clus
   useEffect(() => {
     void nextId().then((vmid) => setDraft((before) => (before.vmid === "" ? { ...before, vmid } : before)));
   }, []);
+  // A field's change is based on the draft as last rendered. It must not undo an id that has arrived since.
+  const change = (next: Draft) => setDraft((before) => (next.vmid === draft.vmid ? { ...next, vmid: before.vmid } : next));
   const wrong = Object.keys(errors)[0];
   const [told, setTold] = useState<string>();
   if (wrong !== told) {
@@ -92,7 +94,7 @@ export default function CreateWizard({ cluster, node, onClose }: { cluster: Clus
                 <CheckField id="start" label={t.wizard.start} checked={start} onChange={setStart} />
               </>
             ) : (
-              <StepFields step={step} draft={draft} cluster={cluster} errors={errors} onChange={setDraft} />
+              <StepFields step={step} draft={draft} cluster={cluster} errors={errors} onChange={change} />
             )}
             <Failure text={failure} />
             {!cluster.quorate && <Alert isInline variant="warning" title={t.quorum.actionRefused} />}
