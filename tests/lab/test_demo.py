@@ -9,12 +9,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
+from depth import thorough
 
 if TYPE_CHECKING:
     from lab_cluster import Cluster
 
 
 @pytest.mark.timeout(420)
+@thorough
 def test_the_demonstration_moves_a_guest_to_every_node_and_back_and_loses_nothing(cluster: Cluster) -> None:
     kvorum = Path(sys.executable).with_name("kvorum")
     place = cluster.lab.places.state.parent

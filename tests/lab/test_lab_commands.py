@@ -9,9 +9,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
+from depth import thorough
 
 if TYPE_CHECKING:
     from kvorum.lab import Lab
+
+pytestmark = thorough
 
 
 def _kvorum(lab: Lab, *argv: str, said: str = "") -> subprocess.CompletedProcess[str]:

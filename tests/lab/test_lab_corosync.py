@@ -3,6 +3,9 @@
 import re
 
 import pytest
+from depth import thorough
+
+pytestmark = thorough
 
 
 @pytest.fixture

@@ -10,9 +10,12 @@ from pathlib import Path
 
 import psutil
 import pytest
+from depth import thorough
 
 from kvorum.lab import LabError
 from kvorum.lab.plan import Plan
+
+pytestmark = thorough
 
 
 def traces(directory):
@@ -152,8 +155,6 @@ os._exit(0)
     assert lab.exec("n1", ["python3", "-c", script], check=True).stdout == "21\n"
     count = """
 import sqlite3
-
-pytestmark = thorough
 base = sqlite3.connect('/var/lib/pve-cluster/probe.db')
 print(base.execute('select count(*) from t').fetchone()[0])
 """

@@ -1,6 +1,7 @@
 """Selects how much the tests do. ``make test`` is a quick selection; CI and ``make soak`` run more.
 
-The quick selection leaves out tests of the lab itself, tests of scale, and repetitions of similar faults.
+The quick selection leaves out tests of the lab and the simulations themselves, tests of scale, and
+repetitions of similar faults.
 """
 
 from __future__ import annotations

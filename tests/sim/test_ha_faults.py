@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from depth import thorough
 
 from kvorum.ha import agent, crm
 from kvorum.ha.ballots import Ballot, Ballots
@@ -463,6 +464,7 @@ MUTATIONS = [
 
 
 @pytest.mark.parametrize("mutation", MUTATIONS, ids=lambda m: m.mutate.__name__)
+@thorough
 def test_the_simulation_catches(mutation: Mutation, monkeypatch: Patch) -> None:
     mutation.mutate(monkeypatch)
     for seed in range(mutation.first, mutation.first + 300):

@@ -7,6 +7,7 @@ import os
 import pytest
 import store_ring_votes as votes
 import store_world as world
+from depth import thorough
 
 SEEDS = 6000 if os.environ.get("KVORUM_SOAK") else 150
 
@@ -24,6 +25,7 @@ def test_no_acknowledged_write_is_lost(part: int) -> None:
         walk(seed)
 
 
+@thorough
 def test_the_simulation_catches_a_qnetd_that_reassigns_the_vote_too_early(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

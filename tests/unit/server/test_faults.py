@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from aiohttp import web
+from depth import thorough
 
 from kvorum.access import Authentication
 from kvorum.access.tickets import user_ticket
@@ -281,6 +282,7 @@ async def test_a_missing_body_gives_one_error_message(
         assert b"the body was not received within" in await reader.readuntil(b"\n")
 
 
+@thorough
 async def test_a_thousand_connections_do_not_keep_the_next_one_out(cluster: "Cluster") -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(8192, hard), hard))
