@@ -102,7 +102,7 @@ async def test_a_daemon_that_exits_during_the_commit_does_not_resume_the_guest(w
     with pytest.raises(asyncio.CancelledError):
         await migration.run()
     source = world.nodes["n1"].manager
-    assert await source.need_running(100).refresh() == "postmigrate"
+    assert await source.need_running(100).refresh() in ("finish-migrate", "postmigrate")  # both are paused
     await recover_source(source, source.need_running(100))
     assert source.running(100) is None
 
