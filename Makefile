@@ -3,7 +3,7 @@
 ## make deb        the package, to install on servers
 ## make lint       ruff, mypy, the order of the packages; tsc and eslint for the page
 ## make unit       the quick tests, without root
-## make test       all tests; its three parts are test-unit, test-page and test-lab
+## make test       the tests (more with CI=1); its three parts are test-unit, test-page and test-lab
 ## make bench      measurements, each with its baseline
 ## make generate   commands, API description and their pages, from the declarations
 ## make clean      remove what was built
