@@ -60,7 +60,7 @@ SHOWN = frozenset(
 class AuditLog(Auditor):
     """Writes the audit log to a file, and rotates the file at 16 MiB.
 
-    The file is opened anew for each line, so another program may move it away at any time.
+    The log opens its file for each line, so logrotate may rename the file at any time.
     """
 
     def __init__(self, path: Path, clock: Clock = wall_clock) -> None:

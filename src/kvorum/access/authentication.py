@@ -47,7 +47,7 @@ INVALID_CSRF = "Permission denied - invalid csrf token"
 _REMEMBERED = 1024
 _ROOT = "root@pam"
 FORMER_KEYS_S = 900.0
-"""How long root's old ticket can still be renewed after the node joins or leaves a cluster, in seconds."""
+"""The seconds for which root can renew an old ticket after the node joins or leaves a cluster."""
 
 
 @dataclass(frozen=True, slots=True)

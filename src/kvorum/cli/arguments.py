@@ -26,7 +26,7 @@ FORMATS = ("text", "json", "json-pretty", "yaml")
 
 
 class Presentation(NamedTuple):
-    """How to print the result, as set by the options that every command accepts."""
+    """The output settings, from the options that every command accepts."""
 
     format: str = "text"
     border: bool = True

@@ -37,7 +37,7 @@ class Trial:
     version: int
     before: str
     taken_back: bool = False
-    """Whether the rollback has happened on this node, but may not be in the store yet.
+    """True if this node has rolled the version back. The store may not have the rollback yet.
 
     If so, ``version`` is the new version number of the restored text ``before``.
     """
@@ -57,7 +57,7 @@ class Seen:
 
 
 class Verdict(Enum):
-    """Whether to keep a version that is on trial, roll it back, or wait longer."""
+    """The decision about a version on trial: keep it, roll it back, or wait longer."""
 
     WAIT = "wait"
     KEEP = "keep"

@@ -27,7 +27,7 @@ READ_DEADLINE_S = 180.0
 SETTLE_S = 20.0
 """Seconds for which a VM without an agent has to keep running after it has read enough."""
 LEAST_READ_BYTES = 4 << 20
-"""How many bytes a VM must read from its disks to count as booted.
+"""A VM counts as booted when it has read this many bytes from its disks.
 
 A boot loader that finds no operating system reads less, and every kernel is larger.
 """

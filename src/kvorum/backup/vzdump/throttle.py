@@ -20,7 +20,7 @@ from kvorum.guests.point_in_time import PointInTime
 from kvorum.guests.qemu.qmp import Monitor
 
 WORK_S = 0.2
-"""How long the worker runs before the throttle decides again whether to pause it."""
+"""The worker runs for this long between two decisions of the throttle."""
 BUSY = 0.2
 """A guest counts as busy if it spends at least this fraction of the time on writes and flushes.
 

@@ -113,9 +113,9 @@ class Progress(msgspec.Struct, frozen=True, kw_only=True, tag="progress"):
     done: int
     total: int
     zero: int = 0
-    """How many of the processed bytes are zeros."""
+    """The number of processed bytes that are zeros."""
     reused: int = 0
-    """How many bytes were skipped because they are unchanged since the last backup."""
+    """The number of bytes that the backup skipped because they have not changed since the last one."""
 
 
 class Notice(msgspec.Struct, frozen=True, kw_only=True, tag="notice"):
