@@ -6,13 +6,32 @@ not synced, a record of an operation could be missing after a power failure, alt
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import os
+from collections.abc import Callable
 from pathlib import Path
+from typing import ParamSpec, TypeVar
 
+P = ParamSpec("P")
+T = TypeVar("T")
 DRAFT = ".new"
 """The suffix of the temporary file that ``write`` renames into place. If a power failure leaves such a file
 behind, it is safe to remove."""
+
+
+async def in_thread(change: Callable[P, T], /, *arguments: P.args, **named: P.kwargs) -> T:
+    """Run ``change`` in a thread. Unlike ``asyncio.to_thread``, this waits for the thread when cancelled.
+
+    A thread can't be cancelled. If the caller did not wait, the thread could write a file again that the
+    caller's clean-up has just removed. Use this only for local disks, because a network share can hang.
+    """
+    changing = asyncio.ensure_future(asyncio.to_thread(change, *arguments, **named))
+    try:
+        return await asyncio.shield(changing)
+    except asyncio.CancelledError:
+        await asyncio.gather(changing, return_exceptions=True)
+        raise
 
 
 def write(path: Path, data: bytes, mode: int = 0o600) -> None:

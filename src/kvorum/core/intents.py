@@ -7,9 +7,9 @@ Typical use, with ``Recovery`` for interrupted operations::
     recovery.register("copies", lambda: copies.finish(remove_copy), copies.left)
 
     with copies.operation() as intent:
-        await asyncio.to_thread(intent.write, Copy(volume=name))
+        await durable.in_thread(intent.write, Copy(volume=name))
         await make_volume(name)
-        await asyncio.to_thread(intent.remove)  # the volume is complete
+        await durable.in_thread(intent.remove)  # the volume is complete
 
 If the block ends before ``remove``, the record stays, and recovery later passes it to ``remove_copy``. That
 function must be idempotent, because it may be interrupted too. Later versions of Kvorum must be able to read
@@ -179,7 +179,7 @@ class IntentLog(Generic[T]):
         """Like the method ``finish``, but for a single operation that may still be registered as running."""
         try:
             await finish(record)
-            await asyncio.to_thread(intent.remove)
+            await durable.in_thread(intent.remove)
         except (KvorumError, OSError, ValueError) as error:
             again = f"the node tries again every minute (recorded in '{intent.path}')"
             self._say(intent, f"{str(error) or 'it takes too long'}; {again}", tell)

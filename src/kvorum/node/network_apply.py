@@ -19,6 +19,7 @@ import time
 from collections.abc import Awaitable, Callable, Collection
 from pathlib import Path
 
+from kvorum.core import durable
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.interface import TaskLog
 from kvorum.node.host_files import HostFiles
@@ -78,10 +79,10 @@ class NetworkChange:
                 )
             before = await self._look()
             old = await asyncio.to_thread(self._files.read, CURRENT)
-            await asyncio.to_thread(self._files.write, BEFORE, old)
+            await durable.in_thread(self._files.write, BEFORE, old)
             try:
                 if wanted is not None:
-                    await asyncio.to_thread(self._files.write, CURRENT, wanted)
+                    await durable.in_thread(self._files.write, CURRENT, wanted)
                 if command is None:
                     log.warn(
                         "ifupdown2 is not installed, so the changes take effect at the next boot of this node"
@@ -93,13 +94,13 @@ class NetworkChange:
                 failure = error if isinstance(error, KvorumError) else None
                 await self._take_back(old, command, log, failure)
                 raise
-            await asyncio.to_thread(self._keep, wanted)
+            await durable.in_thread(self._keep, wanted)
 
     async def recover(self) -> None:
         """Restore the old file after the daemon was interrupted during a change, and reload it."""
         async with self._busy:
             if not await asyncio.to_thread((self._files.etc / BEFORE).exists):
-                await asyncio.to_thread(self._forget_applied)
+                await durable.in_thread(self._forget_applied)
                 return
             _log.warning("/etc/%s: applying it was interrupted; restoring the old configuration", CURRENT)
             old = await asyncio.to_thread(self._files.read, BEFORE)
@@ -156,10 +157,10 @@ class NetworkChange:
 
         The backup is removed last, so that the daemon can repeat an interrupted restore at its next start.
         """
-        await asyncio.to_thread(self._files.write, CURRENT, old)
+        await durable.in_thread(self._files.write, CURRENT, old)
         if command is not None:
             await _run(command, log)
-        await asyncio.to_thread(self._files.remove, BEFORE)
+        await durable.in_thread(self._files.remove, BEFORE)
 
     def _keep(self, wanted: str | None) -> None:
         """Make the new file final by removing the backup. Edits made during the change remain pending."""

@@ -120,13 +120,13 @@ class Deliveries:
 
     async def _store(self, each: Waiting) -> None:
         try:
-            await asyncio.to_thread(durable.write, self._file(each), msgspec.json.encode(each))
+            await durable.in_thread(durable.write, self._file(each), msgspec.json.encode(each))
         except OSError as error:
             log.error("notifications: can't write '%s': %s", self._file(each), error.strerror)
 
     async def _forget(self, each: Waiting) -> None:
         try:
-            await asyncio.to_thread(durable.remove, self._file(each))
+            await durable.in_thread(durable.remove, self._file(each))
         except OSError as error:
             log.error("notifications: can't remove '%s': %s", self._file(each), error.strerror)
 

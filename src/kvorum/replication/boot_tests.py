@@ -18,6 +18,7 @@ import msgspec
 from kvorum import notifications
 from kvorum.backup.restore_test import boot
 from kvorum.backup.restore_test.isolation import FIRST_ID, IDS, lacking_memory
+from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.intents import SUFFIX, Intent, read_all
 from kvorum.guests import GuestConfig, GuestManager
@@ -122,7 +123,7 @@ class BootTests:
         results = await asyncio.to_thread(self._read)
         for job in here:
             if job.boot_test is not None and job.id not in results:
-                await asyncio.to_thread(self._write, Result(job=job.id, since=now))
+                await durable.in_thread(self._write, Result(job=job.id, since=now))
         if results:
             kept = [each for id, each in results.items() if id in {job.id for job in here}]
             await store.publish(KEY, msgspec.json.encode(kept), TTL_S)
@@ -172,7 +173,7 @@ class BootTests:
             now = time.time()
             result = Result(job=job, since=now, at=now, ok=ok, text=text)
             before = (await asyncio.to_thread(self._read)).get(job)
-            await asyncio.to_thread(self._write, result)
+            await durable.in_thread(self._write, result)
         (said.line if ok else said.warn)(f"replication job {job}: {text}")
         if not ok and (before is None or before.ok or not before.at):
             await self._tell_failure(job, text)

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import msgspec
 
+from kvorum.core import durable
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import SUFFIX, Intent, read_all
 from kvorum.guests import GuestConfig, GuestManager, config_path
@@ -89,7 +90,7 @@ class LastStates(Keeper):
         for key, old, new in await self._present(record, sizes):
             if self._storages.of(old).format(old) in self._storages.of(old).capabilities.snapshots:
                 kept[key] = volumes[key] = str(new)
-                await asyncio.to_thread(self._note, record, kept)
+                await durable.in_thread(self._note, record, kept)
                 await self._keep(record.vmid, old, new, _snapshot(record))
             else:
                 volumes[key] = await self._copy(old, new, sizes[key], replica, volumes)
@@ -182,7 +183,7 @@ class LastStates(Keeper):
                     self._receiver.alone(state.job),
                 ):
                     await self._remove(state, log)
-                await asyncio.to_thread(self._intent(state).remove)
+                await durable.in_thread(self._intent(state).remove)
                 log.line(f"removed the last state of VM {vmid} from before the failure of this node")
 
     async def _remove(self, state: LastState, log: TaskLog) -> None:

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
+from kvorum.core import durable
 from kvorum.guests.migration import secret
 from kvorum.guests.point_in_time import storage_daemon
 from kvorum.guests.qemu.host_resources import PlainHostResources
@@ -30,7 +31,7 @@ async def reaching(
     async with contextlib.AsyncExitStack() as stack:
         objects, credentials = [], {}
         if endpoint.key:
-            await asyncio.to_thread(secret.write, secrets, PlainHostResources(), 0, endpoint.key)
+            await durable.in_thread(secret.write, secrets, PlainHostResources(), 0, endpoint.key)
             stack.callback(secret.remove, secrets)
             objects = [secret.option(secrets, "client")]
             credentials = {"tls-creds": "tls"}

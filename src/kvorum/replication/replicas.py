@@ -12,6 +12,7 @@ from pathlib import Path
 
 import msgspec
 
+from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.intents import SUFFIX, Intent, Unreadable, read_all
 from kvorum.replication import replica as core
@@ -306,7 +307,7 @@ class Replicas:
             for volume in found.made:
                 await self._volumes.free(volume)
             self._written.pop(job, None)
-            await asyncio.to_thread(self._record(job).remove)
+            await durable.in_thread(self._record(job).remove)
 
     async def _tidy(self, now: Replica) -> Replica:
         """Remove the volumes and snapshots that the replica no longer needs. Returns the updated record.
@@ -329,7 +330,7 @@ class Replicas:
         return now
 
     async def _write(self, now: Replica) -> None:
-        await asyncio.to_thread(self._write_blocking, now)
+        await durable.in_thread(self._write_blocking, now)
         self.changed.set()
 
     def _write_blocking(self, now: Replica) -> None:

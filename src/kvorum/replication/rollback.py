@@ -109,9 +109,9 @@ class Rollback:
         path = self._folder / str(vmid)
         try:
             if unsaved:
-                await asyncio.to_thread(durable.write, path, b"")
+                await durable.in_thread(durable.write, path, b"")
             else:
-                await asyncio.to_thread(durable.remove, path)
+                await durable.in_thread(durable.remove, path)
         except OSError as error:
             raise ReplicationError(
                 f"can't record the rollback of VM {vmid} in '{path}': {error.strerror}; check this disk"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import socket
 from collections.abc import Collection, Mapping, Sequence
@@ -10,6 +9,7 @@ from pathlib import Path
 
 import msgspec
 
+from kvorum.core import durable
 from kvorum.guests.errors import QmpError
 from kvorum.guests.migration import secret
 from kvorum.guests.point_in_time import storage_daemon
@@ -117,7 +117,7 @@ async def serve(
     )  # fmt: skip
     objects, credentials = [], ""
     if tls is not None:
-        await asyncio.to_thread(secret.write, tls, PlainHostResources(), 0, endpoint.key)
+        await durable.in_thread(secret.write, tls, PlainHostResources(), 0, endpoint.key)
         stack.callback(secret.remove, tls)
         objects, credentials = [secret.option(tls, "server")], "tls"
     serving = storage_daemon.serving(server, nodes, objects=objects, credentials=credentials, control=control)

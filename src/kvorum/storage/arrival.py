@@ -19,6 +19,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine
 from pathlib import Path
 from typing import Any, Protocol, TypeVar
 
+from kvorum.core import durable
 from kvorum.core.errors import ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
@@ -110,7 +111,7 @@ class Arrival:
         length, batch = 0, bytearray()
         try:
             await self._access(_prepare, self._path)
-            await asyncio.to_thread(self._note)
+            await durable.in_thread(self._note)
             await self._access(_create, self._beside, self._path)
             async for chunk in chunks:
                 batch += chunk
@@ -135,7 +136,7 @@ class Arrival:
                     f"checksum mismatch: {self._algorithm} is '{found}', expected '{checksum[:128]}'"
                 )
             await self._access(_rename, self._beside, self._path, replace)
-            await asyncio.to_thread(self._forget)
+            await durable.in_thread(self._forget)
         except BaseException:
             await self.drop()
             raise
@@ -151,7 +152,7 @@ class Arrival:
             if self._intent is not None:
                 self._half_made.leave(self._intent)
         else:
-            await asyncio.to_thread(self._forget)
+            await durable.in_thread(self._forget)
 
     def _note(self) -> None:
         try:

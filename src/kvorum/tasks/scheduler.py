@@ -82,7 +82,7 @@ class LocalMemory(Memory):
 
     async def write(self, looked: Mapping[str, JobState]) -> bool:
         try:
-            await asyncio.to_thread(durable.write, self._path, msgspec.json.encode(looked))
+            await durable.in_thread(durable.write, self._path, msgspec.json.encode(looked))
             self._unwritten = None
         except OSError as error:
             self._unwritten = dict(looked)

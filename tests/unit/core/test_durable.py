@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
+import re
+import threading
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
+import kvorum
 from kvorum.core import durable
 
 
@@ -63,6 +67,41 @@ def test_a_failed_write_keeps_the_old_file_and_leaves_no_draft(
     with pytest.raises(OSError, match="No space"):
         durable.write(tmp_path / "a", b"new")
     assert names(tmp_path) == ["a"] and (tmp_path / "a").read_bytes() == b"old"
+
+
+async def test_a_cancelled_caller_continues_only_after_its_write(tmp_path: Path) -> None:
+    begun, go_on = threading.Event(), threading.Event()
+
+    def write_late() -> None:
+        begun.set()
+        go_on.wait(20)
+        durable.write(tmp_path / "a", b"")
+
+    caller = asyncio.create_task(durable.in_thread(write_late))
+    await asyncio.to_thread(begun.wait, 20)
+    caller.cancel()
+    for _ in range(10):
+        await asyncio.sleep(0)
+    waited = not caller.done()
+    go_on.set()
+    with pytest.raises(asyncio.CancelledError):
+        await caller
+    assert waited and names(tmp_path) == ["a"]
+
+
+async def test_a_thread_passes_its_result_and_its_error_to_the_caller() -> None:
+    assert await durable.in_thread(int, "12") == 12
+    with pytest.raises(ValueError, match="twelve"):
+        await durable.in_thread(int, "twelve")
+
+
+def test_no_record_is_written_by_a_thread_that_outlives_its_cancelled_caller() -> None:
+    abandoned = re.compile(
+        r"await asyncio\.to_thread\(\s*[\w.()]*(durable|intent|under_way|secret)\S*\.(write|remove)\b"
+    )
+    sources = list(Path(kvorum.__file__).parent.rglob("*.py"))
+    found = [f"{path.parent.name}/{path.name}" for path in sources if abandoned.search(path.read_text())]
+    assert found == ["cloudinit/drive.py"]  # it writes to a storage, which may be a network share
 
 
 def names(folder: Path) -> list[str]:

@@ -16,6 +16,7 @@ import msgspec
 import psutil
 
 from kvorum.backup.errors import BackupError
+from kvorum.core import durable
 from kvorum.core.intents import IntentLog
 from kvorum.guests import GuestError, GuestManager
 from kvorum.guests.lifecycle.destroy import Removal
@@ -65,7 +66,7 @@ class TestVms:
         """
         with self._intents.operation(str(vmid)) as intent:
             record = Record(vmid=vmid, name=name)
-            await asyncio.to_thread(intent.write, record)
+            await durable.in_thread(intent.write, record)
             try:
                 await make()
                 await self._manager.start(vmid, say=log.line)

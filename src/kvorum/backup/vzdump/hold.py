@@ -14,6 +14,7 @@ from pathlib import Path
 
 import msgspec
 
+from kvorum.core import durable
 from kvorum.core.errors import Conflict
 from kvorum.core.intents import Intent, IntentLog
 from kvorum.guests import GuestManager
@@ -47,7 +48,7 @@ class Hold:
         """Record whether the guest has to be started again."""
         record = self._intent.record
         assert record is not None, "it is written before the guest is held"
-        await asyncio.to_thread(self._intent.write, msgspec.structs.replace(record, start=start))
+        await durable.in_thread(self._intent.write, msgspec.structs.replace(record, start=start))
 
 
 class Holds:
@@ -67,7 +68,7 @@ class Holds:
             async with self._manager.exclusive(vmid, "begin a backup"):
                 self._manager.check_quorum()
                 self._manager.check_lock(vmid)
-                await asyncio.to_thread(intent.write, Record(vmid=vmid, file=file, storage=storage))
+                await durable.in_thread(intent.write, Record(vmid=vmid, file=file, storage=storage))
                 try:
                     await registry.edit(vmid, {"lock": BACKUP}, who=who)
                 except BaseException:

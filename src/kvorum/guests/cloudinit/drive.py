@@ -53,7 +53,7 @@ class CloudInit:
         async with asyncio.timeout(_DEADLINE_S):
             await kind.activate()
             if await asyncio.to_thread(os.path.lexists, kind.path(volume)):
-                await asyncio.to_thread(reserving, volume)
+                await durable.in_thread(reserving, volume)
                 return volume
         name = volume.name.rpartition("/")[2]
         return await kind.allocate(owner(volume) or vmid, VOLUME_BYTES, kind.format(volume), name, reserving)

@@ -7,6 +7,7 @@ import socket
 
 import psutil
 
+from kvorum.core import durable
 from kvorum.core.ids import VolumeId
 from kvorum.guests.cloudinit import CloudInit
 from kvorum.guests.config import Disk, GuestConfig
@@ -145,7 +146,7 @@ class Preparation:
         monitor, address = guest.monitor, self._address(request)
         if request.secure or session.volumes:
             folder = secret.folder(starter.files.directory, request.vmid)
-            await asyncio.to_thread(secret.write, folder, starter.resources, request.vmid, request.key)
+            await durable.in_thread(secret.write, folder, starter.resources, request.vmid, request.key)
             await secret.add(monitor, folder, "server")
         for key in beside(request):
             await self._open_beside(guest, key, config.unused[key])

@@ -18,6 +18,7 @@ from pathlib import Path
 
 import msgspec
 
+from kvorum.core import durable
 from kvorum.core.errors import KvorumError, OutcomeUnknown
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError, MigrationFailed
@@ -242,7 +243,7 @@ class Migration:
             if self._answer.volumes.get(key) != volume:
                 raise MigrationFailed(f"node '{self._options.target}' does not use its copy of {key}")
         if self._under_way is not None and self._under_way.noted:
-            await asyncio.to_thread(self._under_way.commits, self._moved().data)
+            await durable.in_thread(self._under_way.commits, self._moved().data)
         if network := self._request.network:
             self._log.line(f"memory and disks are sent to {self._answer.address}, in the network {network}")
 
@@ -303,7 +304,7 @@ class Migration:
         local = any(not disk.shared for disk in request.disks)
         if request.secure or local:
             folder = secret.folder(starter.files.directory, options.vmid)
-            await asyncio.to_thread(secret.write, folder, starter.resources, options.vmid, request.key)
+            await durable.in_thread(secret.write, folder, starter.resources, options.vmid, request.key)
             await secret.add(guest.monitor, folder, "client")
         config = self._manager.registry.config(options.vmid)
         limits_kib_s = (options.rate_kib_s, config.number("migrate_speed", 0) << 10)
@@ -328,7 +329,7 @@ class Migration:
         assert self._answer is not None
         folder = secret.folder(self._manager.starter.files.directory, self._options.vmid)
         starter = self._manager.starter
-        await asyncio.to_thread(
+        await durable.in_thread(
             secret.write, folder, starter.resources, self._options.vmid, self._request.key
         )
         try:

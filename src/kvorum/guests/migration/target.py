@@ -16,6 +16,7 @@ from pathlib import Path
 
 import msgspec
 
+from kvorum.core import durable
 from kvorum.core.errors import KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import IntentLog
@@ -384,7 +385,7 @@ class Incoming:
         if session.guest is not None and session.resumed and session.request.online:
             await secret.forget(session.guest.monitor)
         secret.remove(secret.folder(self._manager.starter.files.directory, vmid))
-        await asyncio.to_thread(session.intent.remove)
+        await durable.in_thread(session.intent.remove)
         self._intents.end(session.intent)
         self._sessions.pop(vmid, None)
         if session.watcher is not None and session.watcher is not asyncio.current_task():

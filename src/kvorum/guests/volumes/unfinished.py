@@ -20,6 +20,7 @@ from pathlib import Path
 
 import msgspec
 
+from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent, IntentLog
@@ -153,7 +154,7 @@ class Unfinished(Settler):
         with self._intents.operation(f"{vmid}-{secrets.token_hex(8)}") as intent:
             under_way = VolumeOperation(intent, note)
             if under_way.noted:
-                await asyncio.to_thread(under_way.write, note)
+                await durable.in_thread(under_way.write, note)
             try:
                 yield under_way
             except BaseException:
@@ -203,13 +204,13 @@ class Unfinished(Settler):
         """
         left = await self._carry_out(note, said, decided)
         if left is None:
-            await asyncio.to_thread(intent.remove)
+            await durable.in_thread(intent.remove)
             self._told.discard(intent.path)
             return
         self._told.add(intent.path)
         self.left.set()
         if left != note:
-            await asyncio.to_thread(VolumeOperation(intent, note).write, left)
+            await durable.in_thread(VolumeOperation(intent, note).write, left)
 
     async def _carry_out(self, note: Note, said: TaskLog, decided: bool) -> Note | None:
         """Clean up after one operation. Returns the record of what is left, or ``None`` if nothing is."""

@@ -10,6 +10,7 @@ from typing import Annotated, Literal
 
 from pydantic import AfterValidator, Field
 
+from kvorum.core import durable
 from kvorum.core.errors import Conflict, DeadlineExceeded, KvorumError, ParameterError
 from kvorum.interface import (
     Boolean,
@@ -193,7 +194,7 @@ async def create(ctx: Context, p: Interface) -> None:
             raise ParameterError({"iface": f"interface '{p.iface}' is already configured"})
         new = network_config.change(old, p.iface, p.given())
         await _check(new, included, p)
-        await asyncio.to_thread(files.write, PENDING, new.render())
+        await durable.in_thread(files.write, PENDING, new.render())
 
 
 @method("PUT", "/nodes/{node}/network/{iface}", permission=MODIFY, where=Where.NODE, protected=True)
@@ -209,7 +210,7 @@ async def update(ctx: Context, p: ChangedInterface) -> None:
             raise ParameterError({"iface": f"node '{p.node}' has no interface '{p.iface}'"})
         new = network_config.change(old, p.iface, p.given(), p.delete)
         await _check(new, included, p)
-        await asyncio.to_thread(files.write, PENDING, new.render())
+        await durable.in_thread(files.write, PENDING, new.render())
 
 
 @method("DELETE", "/nodes/{node}/network/{iface}", permission=MODIFY, where=Where.NODE, protected=True)
@@ -225,7 +226,7 @@ async def delete(ctx: Context, p: InterfacePath) -> None:
             new = old.without(p.iface)
         except InterfacesError as error:
             raise ParameterError({"iface": str(error)}) from None
-        await asyncio.to_thread(files.write, PENDING, new.render())
+        await durable.in_thread(files.write, PENDING, new.render())
 
 
 @method("DELETE", "/nodes/{node}/network", permission=MODIFY, where=Where.NODE, protected=True)
@@ -233,7 +234,7 @@ async def revert(ctx: Context, p: NodePath) -> None:
     """Revert network configuration changes."""
     files = ctx.service(HostFiles)
     async with files.editing:
-        await asyncio.to_thread(files.remove, PENDING)
+        await durable.in_thread(files.remove, PENDING)
 
 
 @method("PUT", "/nodes/{node}/network", permission=MODIFY, where=Where.NODE, protected=True, task=True)

@@ -7,6 +7,7 @@ import contextlib
 from collections.abc import Callable
 from typing import Any
 
+from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.storage.errors import StorageError
@@ -45,7 +46,7 @@ async def call(
             if isinstance(message, worker.Progress):
                 progress(message.fraction)
             if isinstance(message, worker.Reserving):
-                _send(target, await _reserve(reserving, message.volume))
+                _send(target, await durable.in_thread(_answer, reserving, message.volume))
     except asyncio.CancelledError:
         await asyncio.shield(_undo(source, target))
         raise
@@ -65,19 +66,6 @@ async def _receive(stream: asyncio.StreamReader) -> Any:
         return worker.decode(await stream.readexactly(worker.LENGTH.unpack(head)[0]))
     except (asyncio.IncompleteReadError, ConnectionError):
         raise StorageError("the process that accesses the storage ended unexpectedly") from None
-
-
-async def _reserve(reserving: Reserving, volume: VolumeId | None) -> Reserved:
-    """Run the ``reserving`` callback in a thread, and return the answer for the worker.
-
-    If cancelled, this still waits for the callback, so that no record is written after the caller's clean-up.
-    """
-    recording = asyncio.ensure_future(asyncio.to_thread(_answer, reserving, volume))
-    try:
-        return await asyncio.shield(recording)
-    except asyncio.CancelledError:
-        await asyncio.wait({recording})
-        raise
 
 
 def _answer(reserving: Callable[[VolumeId | None], None], volume: VolumeId | None) -> Reserved:
