@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -17,7 +16,7 @@ from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.backup.vzdump.hold import Holds
 from kvorum.backup.vzdump.job import BackupJobs
 from kvorum.backup.vzdump.news import BackupNews
-from kvorum.core.background import keep_running
+from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.core.recovery import Recovery
@@ -74,9 +73,5 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
         keep_running("recovery of backups", recovery.run),
         keep_running("backup jobs", scheduler.run),
     ]
-    try:
+    async with cancelled_on_exit(*work):
         yield
-    finally:
-        for task in work:
-            task.cancel()
-        await asyncio.gather(*work, return_exceptions=True)

@@ -7,8 +7,9 @@ the daemon's next start.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 
 log = logging.getLogger(__name__)
 
@@ -29,3 +30,14 @@ def keep_running(name: str, loop: Callable[[], Awaitable[object]]) -> asyncio.Ta
             await asyncio.sleep(RESTART_S)
 
     return asyncio.create_task(run(), name=name)
+
+
+@contextlib.asynccontextmanager
+async def cancelled_on_exit(*tasks: asyncio.Task[None]) -> AsyncIterator[None]:
+    """Cancel the tasks when the block ends, and wait until they have ended."""
+    try:
+        yield
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)

@@ -8,7 +8,7 @@ import os
 from collections.abc import AsyncIterator, Awaitable, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager
 
-from kvorum.core.background import keep_running
+from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.core.recovery import Recovery
@@ -126,12 +126,8 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
             keep_running("guests' statistics", manager.publish_forever),
             *(asyncio.create_task(_quietly(what, each), name=what) for what, each in recoveries.items()),
         ]
-        try:
+        async with cancelled_on_exit(*work):
             yield
-        finally:
-            for task in work:
-                task.cancel()
-            await asyncio.gather(*work, return_exceptions=True)
 
 
 async def _end_earlier_operations(

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from kvorum.core.background import keep_running
+from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.paths import Paths
 from kvorum.guests.high_availability import HighAvailability
 from kvorum.guests.lifecycle.host_boot import HostGuests
@@ -38,8 +38,5 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
 
     tasks, socket = services.get(TaskRunner), paths.run / SOCKET
     agent = GuestAgent(store, NodeGuests(services), tasks, socket, note=note)
-    work = keep_running("HA", agent.run)
-    try:
+    async with cancelled_on_exit(keep_running("HA", agent.run)):
         yield
-    finally:
-        work.cancel()

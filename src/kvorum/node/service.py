@@ -7,7 +7,7 @@ import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from kvorum.core.background import keep_running
+from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.interface import Services
@@ -50,11 +50,9 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
         keep_running("realm-sync jobs", realm_sync.scheduler(services, store).run),
     ]
     try:
-        yield
+        async with cancelled_on_exit(*work):
+            yield
     finally:
-        for task in work:
-            task.cancel()
-        await asyncio.gather(*work, return_exceptions=True)
         await recorder.close()
         await control.close()
 

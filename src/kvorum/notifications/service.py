@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from kvorum.core.background import keep_running
+from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.paths import Paths
 from kvorum.interface import Services
 from kvorum.notifications import cluster_state
@@ -47,12 +47,8 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
         keep_running("conditions of the cluster", conditions.run),
         keep_running("lost quorum", lambda: _watch_quorum(store, notifier)),
     ]
-    try:
+    async with cancelled_on_exit(*work):
         yield
-    finally:
-        for task in work:
-            task.cancel()
-        await asyncio.gather(*work, return_exceptions=True)
 
 
 async def _watch_quorum(store: Store, notifier: Notifier) -> None:

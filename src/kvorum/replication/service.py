@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from kvorum.core.background import keep_running
+from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.paths import Paths
 from kvorum.guests import GuestManager
 from kvorum.guests.migration.copies import Copies
@@ -63,16 +62,14 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     if (notifier := services.find(Notifier)) is not None:
         runner.tell = tests.tell = notifier.tell
     services.add(BootTests, tests)
-    works = [
+    work = [
         keep_running("boot tests", tests.run),
         keep_running("replication", runner.run_forever),
         keep_running("failovers", failovers.run),
     ]
     try:
-        yield
+        async with cancelled_on_exit(*work):
+            yield
     finally:
-        for work in works:
-            work.cancel()
-        await asyncio.gather(*works, return_exceptions=True)
         await sender.close()
         await receiver.close()

@@ -8,7 +8,7 @@ import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from kvorum.core.background import keep_running
+from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.interface import Services
@@ -31,12 +31,8 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     storages = Storages(store, paths)
     services.add(Storages, storages)
     services.add(HalfMade, HalfMade(storages, paths.state / "half-made"))
-    publishing = keep_running("publish storages", lambda: _publish(storages, store))
-    try:
+    async with cancelled_on_exit(keep_running("publish storages", lambda: _publish(storages, store))):
         yield
-    finally:
-        publishing.cancel()
-        await asyncio.gather(publishing, return_exceptions=True)
 
 
 async def _publish(storages: Storages, store: Store) -> None:

@@ -31,6 +31,14 @@ async def test_a_cancelled_loop_ends() -> None:
         await task
 
 
+async def test_a_block_that_fails_ends_its_tasks() -> None:
+    task = background.keep_running("waiting", asyncio.Event().wait)
+    with pytest.raises(KeyError):
+        async with background.cancelled_on_exit(task):
+            raise KeyError
+    assert task.cancelled()
+
+
 def test_no_service_starts_an_unwatched_loop() -> None:
     bare = re.compile(r"asyncio\.create_task\(.*\.(run|run_forever)\(\)")
     services = list(Path(kvorum.__file__).parent.glob("*/service.py"))
