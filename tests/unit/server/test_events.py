@@ -307,3 +307,27 @@ async def test_a_token_without_rights_gets_events_only_of_its_own_tasks(cluster:
         while "endtime" not in (row := await stream.until("task")):
             assert row["upid"] == own
         assert row["upid"] == own
+
+
+@pytest.mark.parametrize("privilege", ["Datastore.Audit", "Datastore.AllocateSpace"])
+async def test_a_user_gets_events_of_the_storages_that_the_list_shows(
+    cluster: "Cluster", privilege: str
+) -> None:
+    root, api = await cluster.login(), f"{cluster.n1.url}/api2/json"
+    for verb, path, given in (
+        ("POST", "users", {"userid": "joe@pve", "password": "correct horse"}),
+        ("POST", "roles", {"roleid": "One", "privs": privilege}),
+        ("PUT", "acl", {"path": "/storage/mine", "users": "joe@pve", "roles": "One"}),
+    ):
+        async with cluster.client.request(verb, f"{api}/access/{path}", headers=root, data=given) as answer:
+            assert answer.status == 200
+    form = {"username": "joe@pve", "password": "correct horse"}
+    async with cluster.client.post(f"{api}/access/ticket", data=form) as answer:
+        joe = {"Cookie": f"PVEAuthCookie={(await answer.json())['data']['ticket']}"}
+    async with listening(cluster, headers=joe) as stream:
+        await stream.until("hello")
+        # The rows are sorted by name, so an event of 'hidden' would come first.
+        await cluster.n1.store.write("storage.cfg", b"dir: hidden\n\tpath /a\n\ndir: mine\n\tpath /b\n")
+        while not (row := await stream.until("resource"))["id"].startswith("storage/"):
+            pass
+        assert row["storage"] == "mine"

@@ -144,8 +144,10 @@ class Events:
             raise PermissionDenied(f"Permission check failed ({right.path}, {right.privilege})")
 
     def _may(self, identity: Identity, right: Right) -> bool:
-        own = identity.owns(right.user)
-        return not right.path or own or self._authority.allowed(identity, right.path, right.privilege)
+        if not right.path or identity.owns(right.user):
+            return True
+        privileges = (name for name in (right.privilege, right.alternative) if name)
+        return any(self._authority.allowed(identity, right.path, name) for name in privileges)
 
     def _begin(self, last_id: str) -> tuple[bytes, int]:
         """Returns the first event for a new client, and the position at which it starts."""

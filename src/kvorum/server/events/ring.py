@@ -28,6 +28,8 @@ class Right:
     path: str
     privilege: str
     user: str = ""
+    alternative: str = ""
+    """Another privilege on ``path`` that also suffices."""
 
 
 Allowed = Callable[[Right], bool]

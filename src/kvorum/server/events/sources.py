@@ -164,6 +164,7 @@ def _right_of(name: str) -> Right:
         case "qemu" | "lxc":
             return Right(f"/vms/{rest}", "VM.Audit")
         case "storage":
-            return Right(f"/storage/{rest.partition('/')[2]}", "Datastore.Audit")
+            path = f"/storage/{rest.partition('/')[2]}"
+            return Right(path, "Datastore.Audit", alternative="Datastore.AllocateSpace")
         case _:
             return Right(f"/nodes/{rest}", "Sys.Audit")
