@@ -112,6 +112,20 @@ async def test_only_root_has_scripts_run() -> None:
         await jobs.create(context("max@pve"), CreateParameters.model_validate(given))
 
 
+@pytest.mark.parametrize("name", ["dumpdir", "script", "tmpdir"])
+async def test_only_root_deletes_what_only_root_can_set(name: str) -> None:
+    root = context()
+    user = Context(root.store, Services(), Identity("max@pve"), Everything())
+    await root.store.write("jobs.cfg", f"vzdump: a\n\tschedule 21:00\n\tvmid 100\n\t{name} /x\n")
+    deletion = UpdateParameters.model_validate({"id": "a", "delete": name})
+    with pytest.raises(PermissionDenied, match=f"only root can delete '{name}'"):
+        await jobs.update(user, deletion)
+    assert name in backup_jobs(root.store)["a"].options
+    await jobs.update(root, deletion)
+    assert name not in backup_jobs(root.store)["a"].options
+    await jobs.update(user, deletion)  # clients also delete settings that the job does not have
+
+
 async def test_the_disks_of_a_job_are_shown() -> None:
     ctx = context()
     text = "name: web\nscsi0: local:100/a.raw,size=1G\nscsi1: local:100/b.raw,backup=0\nide2: none\n"

@@ -113,6 +113,8 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
         settings.pop(name, None)
     _check(ctx, settings)
     job, gone = _job(ctx, p.id), set(p.delete)
+    if wrong := [name for name in _FOR_ROOT if name in gone and name in job.options and not is_root(ctx)]:
+        raise PermissionDenied(f"only root can delete '{wrong[0]}' of a backup job")
     if coverage.selections(settings):
         # A new selection of guests replaces the former one.
         gone |= {name for name in _SELECTIONS if name not in settings}
