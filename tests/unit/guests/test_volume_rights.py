@@ -7,6 +7,7 @@ import os
 import tempfile
 from pathlib import Path
 
+import msgspec
 import pytest
 from tenants import MINE, Tenants
 
@@ -84,6 +85,31 @@ async def test_only_images_can_be_attached_as_disks(tenants: Tenants, value: str
         await tenants.call(
             f"PUT {_VM}/config", {*OWNER, ("/storage/local", "Datastore.Allocate")}, scsi1=value
         )
+
+
+@pytest.mark.parametrize("targetstorage", ["fast", "local:fast", "local:local,fast"])
+async def test_a_migration_to_another_storage_needs_the_right_to_use_it(
+    tenants: Tenants, targetstorage: str
+) -> None:
+    add_second_node(tenants)
+    given = {"target": "n2", "targetstorage": targetstorage}
+    with pytest.raises(PermissionDenied, match=r"/storage/fast, Datastore\.AllocateSpace"):
+        await tenants.call(f"POST {_VM}/migrate", OWNER, **given)
+    await tenants.call(f"POST {_VM}/migrate", {("/storage/fast", "Datastore.AllocateSpace")}, **given)
+
+
+@pytest.mark.parametrize("targetstorage", [None, "1", "local:local"])
+async def test_a_migration_that_keeps_the_storages_needs_no_right_on_them(
+    tenants: Tenants, targetstorage: str | None
+) -> None:
+    add_second_node(tenants)
+    await tenants.call(f"POST {_VM}/migrate", set(), target="n2", targetstorage=targetstorage)
+
+
+def add_second_node(tenants: Tenants) -> None:
+    membership = tenants.store.membership
+    second = msgspec.structs.replace(membership.members[0], name="n2")
+    tenants.store.set_membership(msgspec.structs.replace(membership, members=(*membership.members, second)))
 
 
 async def test_own_and_already_attached_volumes_need_no_further_right(tenants: Tenants) -> None:

@@ -5,11 +5,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Literal
 
 from pydantic import Field
 
-from kvorum.core.errors import check_node
+from kvorum.core.errors import PermissionDenied, check_node
 from kvorum.guests.errors import GuestError
 from kvorum.guests.high_availability import Wanted, high_availability
 from kvorum.guests.lifecycle.manager import GuestManager
@@ -149,6 +150,7 @@ async def migrate(ctx: Context, p: MigrateParameters) -> Work:
     wanted = Wanted("migrate", p.vmid, ctx.identity.name, target=p.target)
     if (work := high_availability(ctx).work(wanted)) is not None:
         return work
+    _check_target_storages(ctx, options.storages or {})
 
     async def run(log: TaskLog) -> None:
         log.line(f"starting migration of VM {p.vmid} to node '{p.target}'")
@@ -175,6 +177,13 @@ def migration_rate(ctx: Context, vmid: int, asked: int | None) -> int:
     """Returns the speed limit of a guest's migration, in KiB/s; 0 for none. Raises ``KvorumError``."""
     config, storages = ctx.service(GuestManager).registry.config(vmid), ctx.service(Storages).config()
     return rate_kib_s(ctx, "migration", asked, copied_storages(config, storages))
+
+
+def _check_target_storages(ctx: Context, storages: Mapping[str, str]) -> None:
+    """Require ``Datastore.AllocateSpace`` on each target storage that differs from its source storage."""
+    for source, target in storages.items():
+        if target != source and not ctx.allowed(f"/storage/{target}", "Datastore.AllocateSpace"):
+            raise PermissionDenied(f"Permission check failed (/storage/{target}, Datastore.AllocateSpace)")
 
 
 def _available(storages: Storages, name: str, node: str) -> bool:
