@@ -189,6 +189,29 @@ async def test_records_too_large_for_the_journal_keep_their_place(tmp_path: Path
     assert stored.version == 8 and file.data == b"\x08" * 10
 
 
+async def test_records_of_the_previous_run_are_not_reported_as_synced(tmp_path: Path) -> None:
+    """Each run counts its serials from 1, so an old serial would stand for records that are not on disk."""
+    path = tmp_path / "config.db"
+    load(path)
+    synced: asyncio.Queue[int] = asyncio.Queue()
+    crashed = Disk(path, synced.put_nowait, failed, failed)
+    assert await asyncio.wait_for(synced.get(), 10) == 0
+    crashed._checkpointer.put = lambda *_args, **_kwargs: None  # type: ignore[method-assign]
+    crashed.write(record(500, "a", b"only in the journal"))
+    crashed.flush()
+    assert await asyncio.wait_for(synced.get(), 10) == 500
+    await crashed.close()
+    assert load(path).version == 500
+    disk = Disk(path, synced.put_nowait, failed, failed)
+    try:
+        assert await asyncio.wait_for(synced.get(), 10) == 0
+        disk.write(record(1, "b", b"new"))
+        disk.flush()
+        assert await asyncio.wait_for(synced.get(), 10) == 1
+    finally:
+        await disk.close()
+
+
 def test_nodes_are_read_from_corosync_conf() -> None:
     assert read_nodes(CONFIG) == (
         "home",

@@ -60,7 +60,7 @@ class Checkpointer:
         """Open the database and start the thread.
 
         - ``taken(sequence, serial)`` reports the last record that the database has on disk. It is first
-          called at the start, after the records of the previous journal were moved.
+          called at the start, with the serial 0, after the records of the previous journal were moved.
         - ``failed(message)`` reports that the thread has stopped with an error.
         - ``refused(message)`` reports that the disk temporarily refuses writes.
         """
@@ -181,6 +181,8 @@ class Checkpointer:
 
         If ``entries`` is ``None``, commit the records of the previous journal that the database lacks.
         """
+        # Each run counts its serials from 1, so those of the previous journal must not be reported.
+        serial = entries[-1][1].serial if entries else 0
         told = False
         while True:
             try:
@@ -199,7 +201,7 @@ class Checkpointer:
                     return False
             else:
                 self._allocate()
-                sequence, serial = (entries[-1][0], entries[-1][1].serial) if entries else (self.sequence, 0)
+                sequence = entries[-1][0] if entries else self.sequence
                 self._call(self._taken, sequence, serial)
                 return True
 
