@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
+import threading
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
@@ -12,7 +14,7 @@ import pytest
 from kvorum.core import malloc_trim
 from kvorum.store import Change, File, Member
 from kvorum.store.disk import checkpointer
-from kvorum.store.disk.database import load
+from kvorum.store.disk.database import Database, Entry, load
 from kvorum.store.disk.disk import Disk
 from kvorum.store.fuse.handles import Handle
 from kvorum.store.fuse.inodes import ROOT, Inodes
@@ -210,6 +212,35 @@ async def test_records_of_the_previous_run_are_not_reported_as_synced(tmp_path: 
         assert await asyncio.wait_for(synced.get(), 10) == 1
     finally:
         await disk.close()
+
+
+@pytest.fixture
+def may_commit(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
+    """Makes the database wait with its records until the event is set, like a slow disk."""
+    allowed, commit = threading.Event(), Database.commit
+
+    def slowly(database: Database, entries: Sequence[Entry]) -> None:
+        if entries:
+            allowed.wait()
+        commit(database, entries)
+
+    monkeypatch.setattr(Database, "commit", slowly)
+    return allowed
+
+
+async def test_records_still_reach_the_database_after_a_wait_for_it_was_cancelled(
+    tmp_path: Path, may_commit: threading.Event
+) -> None:
+    """The server cancels the wait when a client that asked for a file's history disconnects."""
+    path = tmp_path / "config.db"
+    load(path)
+    disk = Disk(path, lambda _: None, failed, failed)
+    disk.write(record(1, "a", b"x"))
+    disk._checkpointer.settle().cancel()
+    disk.write(record(2, "b", b"x"))
+    may_commit.set()
+    await disk.close()
+    assert load(path).version == 2
 
 
 def test_nodes_are_read_from_corosync_conf() -> None:

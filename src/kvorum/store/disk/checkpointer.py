@@ -173,7 +173,8 @@ class Checkpointer:
                 entries += item
         done = not entries or self._commit(entries)
         for future in settled:
-            future.set_result(None)
+            if future.set_running_or_notify_cancel():  # the caller may have stopped waiting
+                future.set_result(None)
         return done and not closing
 
     def _commit(self, entries: Batch | None) -> bool:
