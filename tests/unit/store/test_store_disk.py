@@ -243,6 +243,26 @@ async def test_records_still_reach_the_database_after_a_wait_for_it_was_cancelle
     assert load(path).version == 2
 
 
+async def test_the_second_record_of_a_new_database_is_not_synced_before_the_first(
+    tmp_path: Path, may_commit: threading.Event, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = tmp_path / "config.db"
+    load(path)
+    synced: asyncio.Queue[int] = asyncio.Queue()
+    disk = Disk(path, synced.put_nowait, failed, failed)
+    monkeypatch.setattr(disk._flusher, "start", lambda _descriptor, done: done(None))
+    try:
+        disk.write(record(1, "a", b"before the journal is open"))
+        assert await asyncio.wait_for(synced.get(), 10) == 0
+        disk.write(record(2, "b", b"x"))
+        disk.flush()
+        assert synced.empty()
+    finally:
+        may_commit.set()
+        await disk.close()
+    assert load(path).version == 2
+
+
 def test_nodes_are_read_from_corosync_conf() -> None:
     assert read_nodes(CONFIG) == (
         "home",

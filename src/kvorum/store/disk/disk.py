@@ -55,7 +55,7 @@ class Disk:
         self._appended = self._flushed = (self._sequence, 0)
         """The (sequence, serial) of the last record that was appended to the journal, and of the last record
         that was synced in the journal."""
-        self._direct = max(1, self._sequence)
+        self._direct = self._sequence
         """The sequence of the last record that bypassed the journal, or 0 once the database has stored it. At
         the start, the records of the previous journal are treated as if they had bypassed the journal."""
         self._promised = 0
@@ -127,7 +127,7 @@ class Disk:
             self._journal = self._open_journal()
         if self._journal is not None:
             self._journal.applied(sequence)
-        if self._direct <= max(1, sequence):
+        if self._direct <= sequence:
             self._direct = 0
         self._flushed = max(self._flushed, (sequence, serial))
         self._promise(serial)
