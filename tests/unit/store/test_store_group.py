@@ -11,7 +11,7 @@ import pytest
 
 from kvorum.corosync import Address, Flag, NodeState, RingId, VoteInfo, Votequorum
 from kvorum.store.group.corosync import CorosyncGroup
-from kvorum.store.protocol import Ballot, Event, MembersChanged
+from kvorum.store.protocol import Ballot, Event, Left, MembersChanged
 
 BOTH = (Address(1, 100), Address(2, 200))
 ALONE = BOTH[:1]
@@ -190,3 +190,27 @@ async def test_a_vote_that_changes_no_quorum_is_seen_with_the_next_message(world
     world.group._counted_at -= 10
     world.group._delivered(2, 200, b"")
     assert world.ballots[1:] == [(1, False)]
+
+
+async def test_a_node_whose_slow_disk_fails_does_not_join_the_group_again(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Its replica would not answer, so the other members would wait for it."""
+    group = CorosyncGroup(lambda _: None, nodeid=1, address="127.0.0.1", settle_seconds=lambda _: 0.0)
+    happened: asyncio.Queue[Event | str] = asyncio.Queue()
+
+    async def connect(*_: object, **__: object) -> None:
+        happened.put_nowait("connects to Corosync")
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr("kvorum.store.group.corosync.open_patiently", connect)
+    monkeypatch.setattr(group, "_listen", lambda: None)
+    group.withdraw()
+    running = asyncio.create_task(group.run(happened.put_nowait))
+    await asyncio.sleep(0)
+    group.leave("the disk has failed")
+    try:
+        assert await asyncio.wait_for(happened.get(), 5) == Left("the disk has failed")
+    finally:
+        running.cancel()
+        await asyncio.gather(running, return_exceptions=True)

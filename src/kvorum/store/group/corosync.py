@@ -169,6 +169,8 @@ class CorosyncGroup:
     async def _session(self) -> None:
         """Keep one connection to corosync until it is lost or ``withdraw`` ends it."""
         await self._back.wait()
+        if self._left:  # ``leave`` also ends the wait
+            return
         self._out = False
         loop = asyncio.get_running_loop()
         self._gone = loop.create_future()
