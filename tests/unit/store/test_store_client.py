@@ -10,7 +10,7 @@ import pytest
 
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, ParameterError
 from kvorum.core.paths import Paths
-from kvorum.store import Delete, Expect, MakeDirectory, Rename, StoreClient, Write
+from kvorum.store import Delete, Expect, File, MakeDirectory, Rename, StoreClient, Write
 from kvorum.store.daemon import running_store
 
 
@@ -182,3 +182,12 @@ async def test_a_files_history_is_told_and_undone(paths: Paths) -> None:
         with pytest.raises(KvorumError, match="no revision 99999"):
             await client.revision("f", 99999)
         assert await client.history("never") == ()
+
+
+async def test_a_precondition_keeps_the_digest_that_its_caller_has_read(paths: Paths) -> None:
+    """A change that was read can be lost in a partition, and another change can then get its version."""
+    async with store(paths), StoreClient(paths.store_socket) as client:
+        version = await client.write("x", b"the majority's change")
+        lost = File("x", b"the lost change", version, 0.0)
+        with pytest.raises(Conflict):
+            await client.transact([Write("x", b"based on the lost change")], [Expect.of(lost)])

@@ -129,7 +129,9 @@ class StoreClient(Store):
         return await self._ask(writer, message, left + _GRACE)
 
     def _exactly(self, expect: Expect) -> Expect:
-        """Returns the precondition with the file's digest added, if the mirror has the expected version."""
+        """Adds the file's digest to a precondition that has none, if the mirror has the expected version."""
+        if expect.digest:
+            return expect
         file = self._tree.read(expect.path)
         return Expect.of(file) if file is not None and file.version == expect.version else expect
 
