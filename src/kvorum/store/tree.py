@@ -116,7 +116,8 @@ class Tree:
     def patch(self, deleted: Iterable[str], directories: Iterable[str], files: Iterable[File]) -> None:
         """Adopt entries of another replica (or of the disk) without checking them.
 
-        ``deleted`` lists the removed paths, in any order. Missing parents of new entries are created.
+        ``deleted`` lists the removed paths, in any order. Missing parents of new entries are created. A new
+        directory replaces a file at its path, and a new file replaces an empty directory.
         """
         for path in sorted(deleted, key=len, reverse=True):
             if path in self._directories:
@@ -124,10 +125,14 @@ class Tree:
             elif path in self._files:
                 self._set_file(path, None)
         for path in sorted(directories, key=len):
+            if path in self._files:
+                self._set_file(path, None)
             if path not in self._directories:
                 self._make_parents(path, [])
                 self._add_directory(path)
         for file in files:
+            if file.path in self._directories:
+                self._remove_directory(file.path)
             self._make_parents(file.path, [])
             self._set_file(file.path, file)
 

@@ -191,3 +191,13 @@ async def test_a_precondition_keeps_the_digest_that_its_caller_has_read(paths: P
         lost = File("x", b"the lost change", version, 0.0)
         with pytest.raises(Conflict):
             await client.transact([Write("x", b"based on the lost change")], [Expect.of(lost)])
+
+
+async def test_the_mirror_follows_a_file_that_becomes_a_directory_and_back(paths: Paths) -> None:
+    async with store(paths), StoreClient(paths.store_socket) as client:
+        await client.write("x", b"1")
+        await client.transact([Delete("x"), Write("x/y", b"2")])
+        assert client.read("x") is None and client.names("x") == ("y",)
+        await client.transact([Delete("x/y"), Delete("x"), Write("x", b"3")])
+        assert client.read("x") is not None and not client.is_directory("x")
+        assert "x" in client.names("")
