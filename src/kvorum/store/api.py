@@ -229,6 +229,7 @@ class Store(ABC):
 
         Raises ``NoQuorum`` or ``Conflict`` if nothing was changed (a precondition failed, a VM id exists
         elsewhere, a path is missing or taken), and ``OutcomeUnknown`` if the change may have been applied.
+        A change that is too large to send raises a plain ``KvorumError``, and changes nothing.
         """
 
     @abstractmethod

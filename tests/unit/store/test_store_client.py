@@ -201,3 +201,15 @@ async def test_the_mirror_follows_a_file_that_becomes_a_directory_and_back(paths
         await client.transact([Delete("x/y"), Delete("x"), Write("x", b"3")])
         assert client.read("x") is not None and not client.is_directory("x")
         assert "x" in client.names("")
+
+
+async def test_a_change_that_is_too_large_is_not_blamed_on_quorum(
+    paths: Paths, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Callers try again after ``NoQuorum`` and ``Conflict``, which can't help here."""
+    monkeypatch.setattr("kvorum.store.ipc.messages.FRAME_BYTES", 10_000)
+    async with store(paths), StoreClient(paths.store_socket) as client:
+        with pytest.raises(KvorumError) as refused:
+            await client.write("x", bytes(10_000))
+        assert refused.type is KvorumError and "at most 10000" in str(refused.value)
+        assert client.read("x") is None

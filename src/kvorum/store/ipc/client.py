@@ -249,7 +249,10 @@ class StoreClient(Store):
     ) -> int:
         data = messages.frame(message)
         if len(data) > messages.FRAME_BYTES:
-            raise NoQuorum(f"a change of {len(data)} bytes is too large; nothing was changed")
+            raise KvorumError(
+                f"the change has {len(data)} bytes, but the store takes at most {messages.FRAME_BYTES} at "
+                "once; nothing was changed, split it into smaller changes"
+            )
         future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         self._waiting[message.id] = future
         try:
