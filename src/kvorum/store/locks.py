@@ -70,8 +70,10 @@ class Locks:
                 self._changed([change for change in changes if is_lock(change.path)], node)
             case Published(node, key, _, ttl) if key.startswith(_KEY):
                 path = key.removeprefix(_KEY)
-                if path in self._held:
-                    self._held[path] = _Held(self._loop.time() + ttl, node)
+                until = self._loop.time() + ttl
+                # Nodes repeat their values for a new member, even the renewal of a lock that they released.
+                if path in self._held and until >= self._held[path].until:
+                    self._held[path] = _Held(until, node)
 
     def _changed(self, changes: Sequence[Change], node: str) -> None:
         """Apply changes of lock directories.

@@ -94,3 +94,16 @@ async def test_renaming_a_lock_does_not_make_a_node_its_holder(host: ReplicaDriv
     await host.transact([Rename(LOCK, LOCK + "2")], (), "", 5)
     assert held.expired(LOCK) and not held.expired(LOCK + "2")
     assert held._held[LOCK + "2"].holder == ""
+
+
+async def test_a_repeated_renewal_of_the_previous_holder_does_not_affect_a_new_lock(
+    host: ReplicaDriver,
+) -> None:
+    """When a member joins, each node publishes its values again, with the time that they have left."""
+    held = Locks(host)
+    clock = Time(held)
+    await host.transact([MakeDirectory(LOCK)], (), "", 5)
+    host._tell(Published("n2", "lock:" + LOCK, b"", 10.0))
+    clock.now += 10
+    assert not held.expired(LOCK)
+    assert held._held[LOCK].holder == "n1"
