@@ -138,7 +138,7 @@ def _drop(round: Round, sid: str, reason: str) -> None:
 
 
 def _take(round: Round, order: Order) -> None:
-    """Accept or refuse an order. The resources' transitions carry out accepted orders."""
+    """Accept or refuse an order. An accepted order for a resource is carried out later, by a transition."""
     match order:
         case ResourceOrder(sid, what):
             if sid not in round.statuses:

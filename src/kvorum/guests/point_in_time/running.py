@@ -109,10 +109,10 @@ async def export(guest: RunningGuest, server: int, keys: Sequence[str], records:
 
 
 def mixes_blocks(guest: RunningGuest) -> bool:
-    """Returns whether a multi-block read from a guest's QEMU may wrongly return current instead of old data.
+    """Returns whether the guest's QEMU has a bug that mixes new data into a read of a point in time.
 
-    QEMU 7.2 has this bug if the guest has overwritten the first block of the request but not a later one. The
-    Debian package requires QEMU 9, but ``kvorum serve`` also runs on Debian 12.
+    In QEMU 7.2, the bug affects a read of several blocks if the guest has overwritten the first block but not
+    a later one. The Debian package requires QEMU 9, but ``kvorum serve`` also runs on Debian 12.
     """
     major = guest.record.version.partition(".")[0]
     return not major.isdigit() or int(major) < 9

@@ -92,8 +92,10 @@ def foreign(states: Mapping[int, State], ballots: Mapping[int, Ballot]) -> dict[
     """Finds the members that have another cluster's configuration; maps their node ids to error messages.
 
     The configuration whose members have the most votes is kept. On a tie, the configuration of the member
-    with the lowest node id is kept. Members whose history has no entry yet are ignored: their first view
-    never began, and the same cluster may have formed another first view since.
+    with the lowest node id is kept.
+
+    A member with an empty history is ignored, because its first view never began. Its own cluster may have
+    started again with another first view, so the member would only seem to be foreign.
     """
     sides: dict[str, list[int]] = {}
     for node, state in sorted(states.items()):
