@@ -67,24 +67,12 @@ class RemoteNode:
     async def __aenter__(self) -> Self:
         connector = aiohttp.TCPConnector(socket_factory=_watched)
         self._session = aiohttp.ClientSession(timeout=_LIMIT, connector=connector)
-        if self._password is None:
-            return self
         try:
-            answer = await self.call(
-                "POST", "/access/ticket", {"username": "root@pam", "password": self._password}
-            )
-        except AuthenticationError:
-            await self._session.close()
-            raise AuthenticationError(f"{self.host} refuses the password of root@pam") from None
+            if self._password is not None:
+                await self._log_in(self._password)
         except BaseException:
             await self._session.close()
             raise
-        if not isinstance(answer, dict):
-            raise KvorumError(f"{self.host} did not answer the login with a ticket")
-        self._headers = {
-            "Cookie": f"PVEAuthCookie={answer['ticket']}",
-            "CSRFPreventionToken": str(answer["CSRFPreventionToken"]),
-        }
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -113,6 +101,18 @@ class RemoteNode:
             ) from None
         except (aiohttp.ClientError, TimeoutError, OSError, ValueError) as error:
             raise Unreachable(f"{self.host}: {str(error) or 'no answer in time'}") from None
+
+    async def _log_in(self, password: str) -> None:
+        try:
+            answer = await self.call("POST", "/access/ticket", {"username": "root@pam", "password": password})
+        except AuthenticationError:
+            raise AuthenticationError(f"{self.host} refuses the password of root@pam") from None
+        if not isinstance(answer, dict) or not {"ticket", "CSRFPreventionToken"} <= answer.keys():
+            raise KvorumError(f"{self.host} did not answer the login with a ticket")
+        self._headers = {
+            "Cookie": f"PVEAuthCookie={answer['ticket']}",
+            "CSRFPreventionToken": str(answer["CSRFPreventionToken"]),
+        }
 
     def _compare_clocks(self, date: str) -> None:
         try:

@@ -5,6 +5,7 @@ import socket
 import ssl
 from collections.abc import AsyncIterator
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 from aiohttp import web
@@ -74,6 +75,18 @@ async def test_a_wrong_password_is_reported(peer: tuple[TestServer, Pair]) -> No
     with pytest.raises(AuthenticationError, match="refuses the password of root@pam"):
         async with RemoteNode("127.0.0.1", "wrong", fingerprint(pair.certificate), port=server.port):
             pass
+
+
+@pytest.mark.parametrize("answer", [None, {}, {"ticket": "PVE:root@pam:x::y"}])
+async def test_a_login_without_a_ticket_is_reported_and_closes_the_session(
+    answer: object, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(RemoteNode, "call", AsyncMock(return_value=answer))
+    remote = RemoteNode("127.0.0.1", "right", ":".join(["AB"] * 32))
+    with pytest.raises(KvorumError, match="did not answer the login with a ticket"):
+        async with remote:
+            pass
+    assert remote._session is not None and remote._session.closed
 
 
 async def test_another_certificate_is_refused_before_the_password_is_sent(
