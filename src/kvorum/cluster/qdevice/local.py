@@ -75,16 +75,30 @@ class LocalDevice:
     async def import_bundle(self, bundle: Bundle) -> None:
         """Make a new certificate database from this bundle. An interrupted import is repeated completely.
 
-        An existing database that Kvorum did not create is kept as ``nssdb.before``. Raises ``KvorumError``.
+        An existing database that Kvorum did not create is kept as ``nssdb.before``, with a number if that
+        name is in use. Raises ``KvorumError``.
         """
         if not self.installed():
             raise KvorumError("corosync-qdevice is missing on this node; run 'apt install corosync-qdevice'")
+        self.forget()
         if self.database.exists():
-            before = self._folder / "nssdb.before"
-            if self.imported() or before.exists():
-                shutil.rmtree(self.database)
-            else:
-                self.database.rename(before)
+            self.database.rename(self._unused_name())
+        try:
+            await self._make_database(bundle)
+        except BaseException:
+            # The next import could not tell a half-made database from an admin's, and would keep it.
+            shutil.rmtree(self.database, ignore_errors=True)
+            raise
+
+    def _unused_name(self) -> Path:
+        """Returns ``nssdb.before``, or ``nssdb.before.2`` and so on if that name is in use."""
+        path, number = self._folder / "nssdb.before", 1
+        while path.exists():
+            number += 1
+            path = self._folder / f"nssdb.before.{number}"
+        return path
+
+    async def _make_database(self, bundle: Bundle) -> None:
         with tempfile.TemporaryDirectory(prefix="kvorum-qdevice-") as scratch:  # mode 0700
             authority, pair = Path(scratch) / "qnetd-cacert.crt", Path(scratch) / "qdevice-net-node.p12"
             authority.write_bytes(bundle.authority)
