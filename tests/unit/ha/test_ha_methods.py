@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import math
+import time
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +15,7 @@ from stand_ins import Everything
 
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.core.features import Advertised, NodeVersion, NodeVersions, note, note_path, own
+from kvorum.core.ids import Upid
 from kvorum.core.paths import Paths
 from kvorum.guests import config_path
 from kvorum.guests.status.statistics import KEY as GUESTS_TOLD
@@ -26,6 +29,9 @@ from kvorum.server import packages
 from kvorum.storage import Storages
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
+from kvorum.tasks import TaskRecord
+from kvorum.tasks.cluster_tasks import KEY as TASKS
+from kvorum.tasks.record import row as task_row
 
 STORAGES = """\
 dir: local
@@ -380,6 +386,36 @@ async def test_orders_wait_for_the_manager_in_their_order(api: Api) -> None:
         await api("POST", "resources/101/migrate", node="n2")
     with pytest.raises(ParameterError, match="node: the cluster has no node 'n9'"):
         await api("POST", "resources/100/migrate", node="n9")
+
+
+def rename_task(*, age_s: int = 0) -> TaskRecord:
+    """Returns the running task that renames n4 to n3."""
+    started = int(time.time()) - age_s
+    return TaskRecord(Upid.parse(f"UPID:n4:00000001:00000001:{started:08X}:noderename:n3:root@pam:"))
+
+
+def publish_task(store: MemoryStore, node: str, task: TaskRecord) -> None:
+    store._published.setdefault(TASKS, {})[node] = (msgspec.json.encode([task_row(task)]), math.inf)
+
+
+@pytest.mark.parametrize("publisher", ["n3", "n4"], ids=["new name", "former name"])
+async def test_ha_is_not_armed_while_a_node_is_renamed(api: Api, publisher: str) -> None:
+    await daemons(api.store)
+    task = rename_task()
+    publish_task(api.store, publisher, task)
+    with pytest.raises(Conflict, match="while node 'n4' is being renamed to 'n3'"):
+        await api("POST", "status/arm-ha")
+    assert api.text("ha/crm_commands") == ""
+    publish_task(api.store, "n3", task.ended(task.upid.starttime, "OK"))
+    await api("POST", "status/arm-ha")
+    assert api.text("ha/crm_commands") == "arm-ha\n"
+
+
+async def test_an_old_rename_without_a_result_does_not_keep_ha_disarmed(api: Api) -> None:
+    await daemons(api.store)
+    publish_task(api.store, "n4", rename_task(age_s=3600))
+    await api("POST", "status/arm-ha")
+    assert api.text("ha/crm_commands") == "arm-ha\n"
 
 
 async def test_a_move_lists_dependent_and_blocking_guests(api: Api) -> None:

@@ -11,6 +11,7 @@ from kvorum.cluster.methods.models import configuration_of
 from kvorum.cluster.rename.refusals import Facts, rename_refusals
 from kvorum.cluster.rename.restart_daemon import restart_daemon
 from kvorum.cluster.rename.steps import Renaming, rename_node
+from kvorum.cluster.rename.under_way import TASK
 from kvorum.core import sections
 from kvorum.core.errors import Conflict, NoQuorum
 from kvorum.interface import (
@@ -78,7 +79,7 @@ async def rename(ctx: Context, p: NewName) -> Work:
         log.line(f"note: add '{p.name}' to /etc/hosts of the other nodes if '{old}' is listed there")
         restart_daemon(LINGER_S, cluster.changing)
 
-    return Work("noderename", p.name, run)
+    return Work(TASK, p.name, run)
 
 
 def _ha_armed(store: Store) -> bool:

@@ -6,7 +6,8 @@ from typing import Literal, NotRequired, TypedDict
 
 from pydantic import Field
 
-from kvorum.core.errors import check_node
+from kvorum.cluster.rename.under_way import running_rename
+from kvorum.core.errors import Conflict, check_node
 from kvorum.ha.changes import give, need_armed, read
 from kvorum.ha.methods.models import CHANGE, ResourcePath
 from kvorum.ha.model import Disarm, Move, State, Stop
@@ -138,6 +139,11 @@ async def disarm(ctx: Context, p: DisarmParameters) -> None:
 async def arm(ctx: Context, p: NoParameters) -> None:
     """Arm HA again after it was disarmed."""
     need_daemons(ctx.store)
+    if (rename := running_rename(ctx.store)) is not None:
+        raise Conflict(
+            f"Can't arm HA while node '{rename.node}' is being renamed to '{rename.id}'; try again when the "
+            "renaming has ended."
+        )
     await give(ctx.store, ArmOrder(None), who=ctx.identity.name)
 
 
