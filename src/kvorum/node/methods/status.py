@@ -10,6 +10,7 @@ from pydantic import Field
 
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.options_file import OptionsFile
+from kvorum.guests.lifecycle.host_boot import LONGEST_DELAY_S
 from kvorum.interface import Command, Context, LoggedIn, Privilege, TextList, Where, method
 from kvorum.node import facts, node_config, record, report, wake
 from kvorum.node.methods.models import AUDIT, CLUSTER_AUDIT, CLUSTER_MODIFY, NodePath, Row
@@ -63,7 +64,7 @@ class Config(NodePath):
         None,
         alias="startall-onboot-delay",
         ge=0,
-        le=300,
+        le=LONGEST_DELAY_S,
         description="The seconds to wait at boot before the guests with 'onboot' are started.",
     )
     wakeonlan: str | None = Field(
