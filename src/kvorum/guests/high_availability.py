@@ -44,6 +44,10 @@ class HighAvailability:
         """Return the ``ha`` field of a guest's status in the API, such as ``{"managed": 0}``."""
         return {"managed": 0}
 
+    def armed(self) -> bool:
+        """Return whether HA has resources and is either not fully disarmed or about to be armed again."""
+        return False
+
     async def starting_at_boot(self, vmids: Collection[int]) -> frozenset[int]:
         """Return the ids among ``vmids`` of the guests that HA starts itself when the host boots."""
         return frozenset()

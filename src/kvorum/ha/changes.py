@@ -107,15 +107,19 @@ def forget(files: Draft, sid: str, *, purge: bool = True) -> None:
             files.rules = files.rules.removed(section.id)
 
 
+def arming(store: Store) -> bool:
+    """Return whether an order to arm HA is waiting for the manager."""
+    file = store.read(COMMANDS)
+    return file is not None and render_order(ArmOrder(None)) in file.text.splitlines()
+
+
 def need_armed(store: Store, what: str) -> None:
     """Raise ``KvorumError`` if HA is disarmed and no order to arm it is waiting.
 
     A disarmed manager would drop the caller's order. ``what`` describes that order in the error message, such
     as ``move vm:100``.
     """
-    file = store.read(COMMANDS)
-    arming = file is not None and render_order(ArmOrder(None)) in file.text.splitlines()
-    if read_status(store).disarm is not None and not arming:
+    if read_status(store).disarm is not None and not arming(store):
         raise KvorumError(f"Can't {what} while HA is disarmed; run 'ha-manager crm-command arm-ha' first.")
 
 

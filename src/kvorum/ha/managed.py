@@ -13,7 +13,7 @@ from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.memo import Memo
 from kvorum.guests.high_availability import HighAvailability, Wanted
 from kvorum.ha import config, status_file
-from kvorum.ha.changes import Draft, change, forget, give, need_armed, read_status
+from kvorum.ha.changes import Draft, arming, change, forget, give, need_armed, read_file, read_status
 from kvorum.ha.config import RESOURCES, HaFile
 from kvorum.ha.model import ManagerStatus, Move, Request, Resource, State, Stop, sid_of, vmid_of
 from kvorum.ha.moves import ask_to_move
@@ -70,6 +70,16 @@ class ManagedGuests(HighAvailability):
         """See ``HighAvailability``."""
         state = self._states.all().get(vmid)
         return {"managed": 0} if state is None else {"managed": 1, "state": state}
+
+    def armed(self) -> bool:
+        """See ``HighAvailability``. HA counts as armed if the manager's record can't be read."""
+        if not read_file(self._store, RESOURCES).file.sections:
+            return False
+        try:
+            disarm = read_status(self._store).disarm
+        except KvorumError:
+            return True
+        return disarm is None or not disarm.complete or arming(self._store)
 
     async def starting_at_boot(self, vmids: Collection[int]) -> frozenset[int]:
         """See ``HighAvailability``.

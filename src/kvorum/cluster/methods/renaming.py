@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-
 from pydantic import Field
 
 from kvorum.cluster.create_join import Cluster, refuse_meanwhile
@@ -12,8 +10,8 @@ from kvorum.cluster.rename.refusals import Facts, rename_refusals
 from kvorum.cluster.rename.restart_daemon import restart_daemon
 from kvorum.cluster.rename.steps import Renaming, rename_node
 from kvorum.cluster.rename.under_way import TASK
-from kvorum.core import sections
 from kvorum.core.errors import Conflict, NoQuorum
+from kvorum.guests.high_availability import high_availability
 from kvorum.interface import (
     Boolean,
     Command,
@@ -63,7 +61,7 @@ async def rename(ctx: Context, p: NewName) -> Work:
         store.membership.online,
         [f"{task.upid.type} {task.upid.id}".strip() for task in ctx.service(TaskRunner).running()],
         _migrating(store),
-        _ha_armed(store),
+        high_availability(ctx).armed(),
     )
     if refusals := rename_refusals(configuration_of(store), facts, p.name, force=p.force):
         raise Conflict("\n".join(refusals))
@@ -80,22 +78,6 @@ async def rename(ctx: Context, p: NewName) -> Work:
         restart_daemon(LINGER_S, cluster.changing)
 
     return Work(TASK, p.name, run)
-
-
-def _ha_armed(store: Store) -> bool:
-    """Returns whether HA has resources and is either not fully disarmed or about to be armed again."""
-
-    def text(name: str) -> str:
-        file = store.read(f"ha/{name}")
-        return file.text if file is not None else ""
-
-    if not sections.parse(text("resources.cfg")):
-        return False
-    try:
-        disarmed = json.loads(text("manager_status"))["disarm"]["state"] == "disarmed"
-    except (ValueError, KeyError, TypeError):
-        return True
-    return not disarmed or "arm-ha" in text("crm_commands").splitlines()
 
 
 def _migrating(store: Store) -> list[str]:

@@ -22,7 +22,9 @@ from kvorum.cluster.saga import SequenceFailed
 from kvorum.core.errors import Conflict, OutcomeUnknown
 from kvorum.core.paths import Paths
 from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
+from kvorum.guests.high_availability import HighAvailability
 from kvorum.ha.changes import COMMANDS
+from kvorum.ha.managed import ManagedGuests
 from kvorum.ha.model import Disarm, ManagerStatus
 from kvorum.ha.status_file import FILE, render_status
 from kvorum.interface import Context, Peers
@@ -240,6 +242,7 @@ async def test_a_node_is_not_renamed_while_ha_is_armed(
     await ctx.store.write(FILE, render_status(ManagerStatus(disarm=disarm), "n1", 0))
     await ctx.store.write(COMMANDS, orders)
     ctx.services.add(Renaming, Renaming(ctx.service(Cluster), Mock(LocalName, hostname=lambda: "n1")))
+    ctx.services.add(HighAvailability, ManagedGuests(ctx.store))
     ctx.services.add(TaskRunner, Mock(TaskRunner, running=list))
     request = renaming.rename(ctx, renaming.NewName(node="n1", name="hp", force=True))
     if refused:
