@@ -26,7 +26,7 @@ from kvorum.replication import failover
 from kvorum.replication.failover import Failover
 from kvorum.replication.replica import PREFIX, Replica, same_guest
 from kvorum.replication.replicas import ReplicationError
-from kvorum.replication.storages import LAST_STATE, is_read_error, snapshot_format
+from kvorum.replication.storages import LAST_STATE, snapshot_format
 from kvorum.replication.target import Receiver, Request
 from kvorum.storage import NotADiskImage, NoVolume, StorageError, Storages, convert, make_last
 
@@ -147,9 +147,7 @@ class LastStates(Keeper):
     async def _exists(self, volume: VolumeId) -> bool:
         try:
             await self._storages.of(volume).size(volume)
-        except (NoVolume, NotADiskImage) as error:
-            if is_read_error(error):
-                raise
+        except (NoVolume, NotADiskImage):
             return False
         return True
 

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import errno
-import os
 from collections.abc import Callable
 
 from kvorum.core.ids import VolumeId
@@ -20,7 +18,6 @@ from kvorum.store import Store
 
 LAST_STATE = "last-state-"
 """The prefix of snapshots that keep a disk's last state before its node failed."""
-_READ_ERRORS = (errno.EIO, errno.EACCES, errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.ESTALE)
 
 
 class StorageVolumes(Volumes):
@@ -68,9 +65,7 @@ class StorageVolumes(Volumes):
     async def snapshots(self, volume: str) -> frozenset[str]:
         try:
             return await self._of(volume).snapshots(VolumeId.parse(volume))
-        except (NoVolume, NotADiskImage) as error:
-            if is_read_error(error):
-                raise
+        except (NoVolume, NotADiskImage):
             return frozenset()  # it was reserved, but not made or only half made
 
     async def snapshot(self, volume: str, name: str) -> None:
@@ -94,11 +89,6 @@ class StorageVolumes(Volumes):
 
     def _of(self, volume: str) -> StorageKind:
         return self._storages.of(VolumeId.parse(volume))
-
-
-def is_read_error(error: StorageError) -> bool:
-    """Return whether qemu-img could not read a volume, so that nothing is known about its content."""
-    return str(error).endswith(tuple(map(os.strerror, _READ_ERRORS)))
 
 
 def snapshot_format(kind: StorageKind) -> str:

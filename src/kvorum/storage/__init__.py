@@ -19,6 +19,7 @@ if TYPE_CHECKING:
         NoVolume,
         StorageConfigError,
         StorageError,
+        UnreadableImage,
     )
     from kvorum.storage.half_made import HalfMade
     from kvorum.storage.images import Progress, convert, make_last
@@ -63,6 +64,7 @@ __all__ = [
     "StorageState",
     "StorageStatus",
     "Storages",
+    "UnreadableImage",
     "UsedStorage",
     "Verification",
     "Volume",
@@ -88,7 +90,9 @@ __getattr__ = first_use(
         "config": "StorageConfig",
         "direct_io": "guests_take_direct_io",
         "entry": "StorageEntry",
-        "errors": "NoSpace NoVolume NotADiskImage NotAnAppliance StorageConfigError StorageError",
+        "errors": (
+            "NoSpace NoVolume NotADiskImage NotAnAppliance StorageConfigError StorageError UnreadableImage"
+        ),
         "half_made": "HalfMade",
         "images": "Progress convert make_last",
         "inspection": "check_importable inspect",

@@ -5,6 +5,7 @@ KvorumError
     ├── StorageConfigError  500, storage.cfg has an error; names file, line, key and allowed values
     ├── NoVolume            500, the volume does not exist
     ├── NotADiskImage       500, a file for import is not a disk image, or refers to other files
+    ├── UnreadableImage     500, a read of an image failed, so its content is unknown
     ├── NotAnAppliance      500, an OVF descriptor is invalid, or describes something unsupported
     └── NoSpace             500, the storage has no free space
 """
@@ -28,6 +29,10 @@ class NoVolume(StorageError):
 
 class NotADiskImage(StorageError):
     """The file is not a disk image, or refers to other files. Nothing was written."""
+
+
+class UnreadableImage(StorageError):
+    """A read of an image failed, for example with an I/O error. The image itself may be intact."""
 
 
 class NotAnAppliance(StorageError):

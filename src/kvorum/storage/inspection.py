@@ -7,17 +7,24 @@ to read the host's files through its disk. So a file is not trusted before it wa
 from __future__ import annotations
 
 import asyncio
+import errno
+import os
 from pathlib import Path
 
 import msgspec
 
 from kvorum.storage import qemu_img
-from kvorum.storage.errors import NotADiskImage, StorageError
+from kvorum.storage.errors import NotADiskImage, StorageError, UnreadableImage
 from kvorum.storage.ova import Part
 
 INFO_TIMEOUT_S = 15.0
 
 FORMATS = ("raw", "qcow2", "vmdk", "vdi", "vhdx", "vpc")
+
+_READ_ERRORS = tuple(
+    map(os.strerror, (errno.EIO, errno.EACCES, errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.ESTALE))
+)
+"""The endings of qemu-img's message if a read has failed. Its exit status is the same for a bad image."""
 
 
 class ImageSnapshot(msgspec.Struct, frozen=True):
@@ -40,8 +47,8 @@ class ImageInfo(msgspec.Struct, frozen=True, kw_only=True, rename="kebab"):
 async def inspect(path: Path, format: str | None = None, *, timeout: float = INFO_TIMEOUT_S) -> ImageInfo:
     """Inspect an image file, without opening other files that it refers to.
 
-    Raises ``NotADiskImage`` if qemu-img can't read it, and ``StorageError`` if that takes longer than
-    ``timeout`` seconds.
+    Raises ``NotADiskImage`` if the content is invalid, ``UnreadableImage`` if a read fails, and
+    ``StorageError`` if qemu-img takes longer than ``timeout`` seconds.
     """
     if not path.is_absolute():
         raise NotADiskImage(f"'{path}' is not an absolute path; give the image's full path")
@@ -52,7 +59,8 @@ async def inspect(path: Path, format: str | None = None, *, timeout: float = INF
     except msgspec.MsgspecError as error:
         raise StorageError(f"'{path}': qemu-img returned an invalid answer: {error}") from error
     except qemu_img.Failed as error:
-        raise NotADiskImage(f"'{path}' can't be read as a disk image: {error}") from None
+        kind = UnreadableImage if str(error).endswith(_READ_ERRORS) else NotADiskImage
+        raise kind(f"'{path}' can't be read as a disk image: {error}") from None
 
 
 async def check_importable(path: Path | Part, *, raw: bool = False) -> ImageInfo:

@@ -30,7 +30,7 @@ from kvorum.replication.replicas import Replicas
 from kvorum.replication.source import Sender
 from kvorum.replication.storages import StorageVolumes
 from kvorum.replication.target import Receiver
-from kvorum.storage import StorageError, qemu_img
+from kvorum.storage import StorageError, UnreadableImage, qemu_img
 from kvorum.store import VALUE_BYTES, Delete, Expect, MakeDirectory, Member, Membership
 from kvorum.store.memory import MemoryStore
 
@@ -308,7 +308,7 @@ async def test_a_volume_is_kept_while_it_is_unknown_whether_it_has_a_last_state(
     with monkeypatch.context() as patched, pytest.raises(StorageError, match="did not answer"):
         patched.setattr(qemu_img, "run", silent)
         await volumes.free(str(volume))
-    with monkeypatch.context() as patched, pytest.raises(StorageError, match="Input/output error"):
+    with monkeypatch.context() as patched, pytest.raises(UnreadableImage, match="Input/output error"):
         patched.setattr(qemu_img, "run", unreadable)
         await volumes.free(str(volume))
     assert kind.path(volume).exists()
