@@ -23,7 +23,7 @@ from kvorum.cluster.config_rollback import COME_BACK_S, JOIN_S, Trial, Verdict, 
 from kvorum.cluster.create_join import CONFIGURATION, Cluster
 from kvorum.cluster.host import Host
 from kvorum.cluster.leave import removed
-from kvorum.cluster.local_corosync import LocalCorosync, NotNow, running_version
+from kvorum.cluster.local_corosync import LocalCorosync, NotNow
 from kvorum.cluster.own_versions import OwnVersions, readable
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
@@ -32,8 +32,6 @@ from kvorum.corosync.fixed import moved
 from kvorum.interface import Peers
 from kvorum.store import Store
 from kvorum.store.fuse.corosync_conf import RUNNING, number
-
-__all__ = ["CorosyncConfiguration", "running_version", "wait_until_followed"]
 
 VERSION_KEY = RUNNING
 STAGED_KEY = "corosync-config-staged"
@@ -439,20 +437,3 @@ def _no_quorum_by(trial: Trial) -> str:
         f"version {trial.version} of corosync.conf was reverted, because the cluster had no quorum with "
         f"it within {trial.patience_s:g} s"
     )
-
-
-async def wait_until_followed(store: Store, version: int, *, timeout: float = 15.0) -> list[str]:
-    """Wait until Corosync on every present node runs at least ``version``. Returns the nodes that don't."""
-
-    async def behind() -> list[str]:
-        told = store.published(VERSION_KEY)
-        left = [m.name for m in store.membership.members if m.online and number(told.get(m.name)) < version]
-        if store.node in left and (await asyncio.to_thread(running_version) or 0) >= version:
-            left.remove(store.node)  # without quorum it can't publish its version
-        return left
-
-    loop = asyncio.get_running_loop()
-    until = loop.time() + timeout
-    while (left := await behind()) and loop.time() < until:  # noqa: ASYNC110
-        await asyncio.sleep(0.1)  # the store has no event for published values
-    return left

@@ -9,16 +9,13 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import asdict
 
-from kvorum.cluster.config_sync import (
-    VERSION_KEY,
-    CorosyncConfiguration,
-    running_version,
-    wait_until_followed,
-)
+from kvorum.cluster.config_followed import wait_until_followed
+from kvorum.cluster.config_sync import VERSION_KEY, CorosyncConfiguration
 from kvorum.cluster.create_join import Cluster, cluster_on, recover
 from kvorum.cluster.leave.returned import watch_for_removal
 from kvorum.cluster.leave.steps import recover_leave
 from kvorum.cluster.links.changer import Relinker
+from kvorum.cluster.local_corosync import running_version
 from kvorum.cluster.node_files import ensure_node_files
 from kvorum.cluster.qdevice.changes import Changer
 from kvorum.cluster.qdevice.changes import recover as recover_device
@@ -37,7 +34,7 @@ from kvorum.core.recovery import Recovery
 from kvorum.interface import Peers, Services
 from kvorum.store import ClusterLog, Membership, Severity, Store
 
-__all__ = ["VERSION_KEY", "CorosyncConfiguration", "running", "running_version", "wait_until_followed"]
+__all__ = ["VERSION_KEY", "CorosyncConfiguration", "running"]
 
 RENEW_EVERY_S = 43_200.0
 AGAIN_S = 10.0

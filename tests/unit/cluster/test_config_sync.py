@@ -323,7 +323,7 @@ async def test_votes_change_in_steps_of_one_and_their_effect_is_reported(
     async def followed(store: MemoryStore, version: int) -> list[str]:
         return []
 
-    monkeypatch.setattr(config_sync, "wait_until_followed", followed)
+    monkeypatch.setattr(votes, "wait_until_followed", followed)
     services = Services()
     services.add(Cluster, cluster)
     ctx = Context(store, services, Identity("root@pam"), Everything())
@@ -365,7 +365,7 @@ async def test_votes_stop_where_a_node_does_not_follow(
     async def late(store: MemoryStore, version: int) -> list[str]:
         return ["n2"]
 
-    monkeypatch.setattr(config_sync, "wait_until_followed", late)
+    monkeypatch.setattr(votes, "wait_until_followed", late)
     with pytest.raises(KvorumError, match="corosync on n2 does not run version 6"):
         await votes.change_votes(store, Votes(node="n1", votes=5), "root@pam", Lines())
     assert stored(store).nodes[0].votes == 3

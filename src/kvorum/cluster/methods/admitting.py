@@ -12,6 +12,7 @@ import time
 from dataclasses import replace
 
 from kvorum.cluster.admission import Admission, admit
+from kvorum.cluster.config_followed import wait_until_followed
 from kvorum.cluster.create_join import CONFIGURATION, Cluster
 from kvorum.cluster.guest_import import clashes, read_import, with_storages
 from kvorum.cluster.join_token import FILE, Tokens
@@ -89,8 +90,6 @@ async def take_in(ctx: Context, request: Admission, who: str, secret: str | None
                 # attempt accepts the node's entry if it was written.
                 request, asked = replace(request, force=True), True
                 continue
-        from kvorum.cluster.config_sync import wait_until_followed  # only pvedaemon needs this
-
         late = await wait_until_followed(store, new.config_version)
         warnings = [f"corosync on {', '.join(late)} does not run the new configuration yet"] if late else []
         warnings += [sentence] if (sentence := misfit(new)) else []

@@ -9,6 +9,7 @@ from typing import TypedDict
 from pydantic import Field
 
 from kvorum.access import Authentication
+from kvorum.cluster.config_followed import wait_until_followed
 from kvorum.cluster.create_join import CONFIGURATION, Cluster, refuse_meanwhile
 from kvorum.cluster.expected_votes import expect_votes, wait_quorate
 from kvorum.cluster.leave import removed
@@ -91,8 +92,6 @@ async def delnode(ctx: Context, p: Removal) -> None:
         )
         await _purge(ctx, leaver.guests)
     if removal.configuration is not None:
-        from kvorum.cluster.config_sync import wait_until_followed  # only pvedaemon needs this
-
         await wait_until_followed(store, removal.configuration.config_version)
 
 

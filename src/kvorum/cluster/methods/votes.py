@@ -9,6 +9,7 @@ import asyncio
 
 from pydantic import Field
 
+from kvorum.cluster.config_followed import wait_until_followed
 from kvorum.cluster.create_join import CONFIGURATION, Cluster
 from kvorum.cluster.expected_votes import expect_votes
 from kvorum.cluster.methods.information import quorum_row
@@ -104,8 +105,6 @@ async def change_votes(store: Store, p: Votes, who: str, log: TaskLog) -> None:
         new = _one_step(old, p)
         _checked(store, old, new, p.force)
         await _write(store, file, new, who)
-        from kvorum.cluster.config_sync import wait_until_followed  # only pvedaemon needs this
-
         late = await wait_until_followed(store, new.config_version)
         if late:
             raise KvorumError(

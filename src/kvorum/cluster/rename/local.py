@@ -8,6 +8,7 @@ import socket
 from pathlib import Path
 
 from kvorum.cluster.host import Host
+from kvorum.cluster.local_corosync import running_version
 from kvorum.cluster.rename.names import hosts
 from kvorum.core import durable, plain_text
 from kvorum.core.paths import Paths
@@ -62,8 +63,6 @@ class LocalName:
 
     async def follow_corosync(self) -> None:
         """Reload Corosync's configuration from disk. Restarts Corosync if a reload is not possible."""
-        from kvorum.cluster.config_sync import running_version  # only pvedaemon needs this
-
         if await asyncio.to_thread(running_version) is None:
             await self._host.restart_corosync()
             return
