@@ -1,98 +1,26 @@
-"""Tests HA's guarantees in random walks in which nodes, networks, clocks and daemons fail.
+"""Tests HA's guarantees in chosen sequences of faults, which random walks rarely reach.
 
-A failing seed is printed; ``kvorum ha simulate --faults random --seed N`` replays it. KVORUM_SEEDS sets the
-number of walks: 120 by default, 500 in CI, 100,000 in ``make soak``. The last test breaks the protocol on
-purpose.
+Some tests repeat their sequence without a safeguard, to show that the sequence needs this safeguard.
 """
 
 from __future__ import annotations
 
-import os
 import random
-import subprocess
-import sys
-from collections.abc import Callable
-from dataclasses import dataclass, replace
-from pathlib import Path
+from dataclasses import replace
 from typing import Any
 
 import pytest
-from depth import thorough
+from ha_shapes import AGENTS, DEVICE, FAST, FIVE, THREE
 
-from kvorum.ha import agent, crm
+from kvorum.ha import crm
 from kvorum.ha.ballots import Ballot, Ballots
 from kvorum.ha.fencing import Judge
-from kvorum.ha.heartbeat import Beat, Echoes
-from kvorum.ha.lease import Lease
 from kvorum.ha.liveness import Liveness
-from kvorum.ha.model import NodeState, Status
 from kvorum.ha.orders import MaintenanceOrder
-from kvorum.ha.placement import Board
-from kvorum.ha.power import Power
-from kvorum.ha.round import Round
 from kvorum.ha.simulate import host
-from kvorum.ha.simulate.faults import walk
 from kvorum.ha.simulate.walk import Shape, Violation, World
-from kvorum.ha.timing import Timing
-from kvorum.replication import failover
 
 Patch = pytest.MonkeyPatch
-SOAK = bool(os.environ.get("KVORUM_SOAK"))
-SEEDS = int(os.environ.get("KVORUM_SEEDS", "100000" if SOAK else "500" if os.environ.get("CI") else "120"))
-SECONDS = 600 if SOAK else 160
-THREE, FIVE, DEVICE = Shape(), Shape(nodes=5, guests=6), Shape(nodes=2, device=True)
-AGENTS, AGENTS_AND_DEVICE = Shape(agents=True), Shape(nodes=2, device=True, agents=True)
-FAST, FOUR_AND_DEVICE = Shape(fast=True), Shape(nodes=4, device=True)
-REPLICAS, MANY_REPLICAS = Shape(replicas=True), Shape(nodes=5, guests=6, replicas=True)
-
-
-@pytest.mark.parametrize(
-    ("shape", "part"),
-    [
-        (THREE, 0.4),
-        (FIVE, 0.1),
-        (DEVICE, 0.2),
-        (AGENTS, 0.2),
-        (AGENTS_AND_DEVICE, 0.1),
-        (REPLICAS, 0.2),
-        (MANY_REPLICAS, 0.1),
-        (FAST, 0.3),
-        (FOUR_AND_DEVICE, 0.1),
-    ],
-)
-def test_no_guest_runs_twice_and_none_stays_off_whatever_fails(shape: Shape, part: float) -> None:
-    resets = checks = 0
-    for seed in range(int(SEEDS * part)):
-        try:
-            world = walk(seed, SECONDS, shape)
-        except Exception:
-            print(f"seed {seed}, {SECONDS} s, {shape}")
-            raise
-        resets += world.counts["reset"] + world.counts["switched_off"]
-        checks += world.counts["checked"]
-    assert resets > SEEDS * part / 4, "hardly any node was reset: the simulation shows nothing"
-    assert checks > SEEDS * part / 4, "hardly ever was it checked that all guests run"
-
-
-def test_a_seed_repeats_its_walk_in_another_process() -> None:
-    command = (
-        Path(sys.executable).with_name("kvorum"),
-        "ha",
-        "simulate",
-        "--faults",
-        "random",
-        "--seed",
-        "19234",
-    )
-    told = ("--nodes", "5", "--replicas", "--hours", "0.1")
-    walks = [
-        subprocess.run(
-            (*command, *told), env={"PYTHONHASHSEED": each}, capture_output=True, check=True
-        ).stdout
-        for each in "12"
-    ]
-    assert walks[0] == walks[1]
-    assert walks[0].count(b"service_started") > 5
 
 
 def calm(shape: Shape) -> World:
@@ -339,138 +267,3 @@ def test_a_node_that_gets_its_lease_back_starts_nothing_by_its_old_records(monke
     with pytest.raises(Violation, match="starts on n3 and runs on"):
         for seed in range(6):
             lease_returned_before_the_store(seed)
-
-
-def wait_too_short(patch: Patch) -> None:
-    patch.setattr(Timing, "fenced", property(lambda self: self.lease + self.watchdog + self.margin - 6))
-
-
-def confirm_a_fenced_node(patch: Patch) -> None:
-    patch.setattr(Echoes, "show", lambda self, records: self._shown.update(records))
-
-
-def obey_what_may_be_rolled_back(patch: Patch) -> None:
-    patch.setattr(Liveness, "may_act", lambda self, now, version: self.lease.holds(now))
-
-
-def count_a_lease_from_the_echo(patch: Patch) -> None:
-    hear = Lease.hear
-
-    def generous(self: Lease, beat: Beat) -> None:
-        before = self.until
-        hear(self, beat)
-        if self.until > before:
-            self.until += self._timing.lease
-
-    patch.setattr(Lease, "hear", generous)
-
-
-def renew_a_lease_without_a_majority(patch: Patch) -> None:
-    send = Lease.send
-
-    def lax(self: Lease, now: float, timing: Timing | None = None) -> int:
-        self.until = now + self._timing.lease
-        return send(self, now, timing)
-
-    patch.setattr(Lease, "send", lax)
-
-
-def rely_on_the_device_without_asking(patch: Patch) -> None:
-    patch.setattr(
-        Lease, "_confirmed", lambda self, n: self._ballots.majority(self._confirming(n), device=True)
-    )
-
-
-def believe_a_failed_agent(patch: Patch) -> None:
-    ended = Power.ended
-    patch.setattr(
-        Power,
-        "ended",
-        lambda self, node, version, *, switched_off: ended(self, node, version, switched_off=True),
-    )
-
-
-def believe_an_agent_for_ever(patch: Patch) -> None:
-    see = crm.see
-
-    def forgetful(name: str, shown: crm.Shown, *facts: Any, powered_off: int = 0, **more: Any) -> Any:
-        last = shown.records[name].version if powered_off and name in shown.records else 0
-        return see(name, shown, *facts, powered_off=last, **more)
-
-    patch.setattr(host, "see", forgetful)
-    patch.setattr(Power, "due", _due_without_a_version)
-    patch.setattr(Power, "to_switch_on", lambda self, lost: [node for node in self.off if node not in lost])
-
-
-def _due_without_a_version(self: Power, records: Any, lost: Any) -> dict[str, int]:
-    return {node: records[node].version for node in lost if node in records and node not in self.off}
-
-
-def trust_in_guests_without_a_watchdog(patch: Patch) -> None:
-    amend = Round.amend
-
-    def trusting(self: Round, sid: str, **values: object) -> Status:
-        return amend(self, sid, **{key: value for key, value in values.items() if value is not False})
-
-    patch.setattr(Round, "amend", trusting)
-    patch.setattr(agent, "_counts_on", lambda status: status.state in agent.IN_TRANSITION)
-
-
-def disarm_by_what_may_be_rolled_back(patch: Patch) -> None:
-    patch.setattr(agent, "may_disarm", lambda running, *, final: True)
-
-
-def use_a_replica_of_earlier_disks(patch: Patch) -> None:
-    patch.setattr(failover, "newest", lambda needs, vmid, copies: max(copies, key=lambda each: each.at))
-
-
-def use_the_oldest_replica(patch: Patch) -> None:
-    def oldest(self: Board, sid: str, status: Status) -> str | None:
-        copies = self._resources[sid].copies or {}
-        return min(copies.keys() & self.nodes.keys(), key=copies.__getitem__, default=None)
-
-    patch.setattr(Board, "recover", oldest)
-
-
-def leave_guests_on_a_node_in_maintenance(patch: Patch) -> None:
-    usable = (NodeState.ONLINE, NodeState.MAINTENANCE)
-    patch.setattr(Round, "online", lambda self, node: self.nodes.get(node) in usable)
-
-
-@dataclass(frozen=True)
-class Mutation:
-    mutate: Callable[[Patch], None]
-    shape: Shape = THREE
-    first: int = 0
-    """The first seed to try. It is close to one that triggers the rare fault."""
-
-
-MUTATIONS = [
-    Mutation(wait_too_short),
-    Mutation(confirm_a_fenced_node),
-    Mutation(obey_what_may_be_rolled_back),
-    Mutation(count_a_lease_from_the_echo),
-    Mutation(renew_a_lease_without_a_majority),
-    Mutation(rely_on_the_device_without_asking, DEVICE),
-    Mutation(believe_a_failed_agent, AGENTS),
-    Mutation(believe_an_agent_for_ever, AGENTS),
-    Mutation(wait_too_short, FAST),
-    Mutation(trust_in_guests_without_a_watchdog),
-    Mutation(disarm_by_what_may_be_rolled_back, DEVICE),
-    Mutation(use_a_replica_of_earlier_disks, REPLICAS, first=300),
-    Mutation(use_the_oldest_replica, MANY_REPLICAS),
-    Mutation(leave_guests_on_a_node_in_maintenance),
-]
-
-
-@pytest.mark.parametrize("mutation", MUTATIONS, ids=lambda m: m.mutate.__name__)
-@thorough
-def test_the_simulation_catches(mutation: Mutation, monkeypatch: Patch) -> None:
-    mutation.mutate(monkeypatch)
-    for seed in range(mutation.first, mutation.first + 300):
-        try:
-            walk(seed, 300, mutation.shape)
-        except Violation as error:
-            print(f"caught by seed {seed}: {error}")
-            return
-    raise AssertionError("300 seeds saw nothing wrong")

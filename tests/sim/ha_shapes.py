@@ -1,0 +1,8 @@
+"""The kinds of clusters in which the simulations of HA run."""
+
+from kvorum.ha.simulate.walk import Shape
+
+THREE, FIVE, DEVICE = Shape(), Shape(nodes=5, guests=6), Shape(nodes=2, device=True)
+AGENTS, AGENTS_AND_DEVICE = Shape(agents=True), Shape(nodes=2, device=True, agents=True)
+FAST, FOUR_AND_DEVICE = Shape(fast=True), Shape(nodes=4, device=True)
+REPLICAS, MANY_REPLICAS = Shape(replicas=True), Shape(nodes=5, guests=6, replicas=True)

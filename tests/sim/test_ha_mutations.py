@@ -1,0 +1,162 @@
+"""Breaks HA's protocol on purpose, and tests that the random walks notice each mutation."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+import pytest
+from depth import thorough
+from ha_shapes import AGENTS, DEVICE, FAST, MANY_REPLICAS, REPLICAS, THREE
+
+from kvorum.ha import agent, crm
+from kvorum.ha.heartbeat import Beat, Echoes
+from kvorum.ha.lease import Lease
+from kvorum.ha.liveness import Liveness
+from kvorum.ha.model import NodeState, Status
+from kvorum.ha.placement import Board
+from kvorum.ha.power import Power
+from kvorum.ha.round import Round
+from kvorum.ha.simulate import host
+from kvorum.ha.simulate.faults import walk
+from kvorum.ha.simulate.walk import Shape, Violation
+from kvorum.ha.timing import Timing
+from kvorum.replication import failover
+
+Patch = pytest.MonkeyPatch
+
+
+def wait_too_short(patch: Patch) -> None:
+    patch.setattr(Timing, "fenced", property(lambda self: self.lease + self.watchdog + self.margin - 6))
+
+
+def confirm_a_fenced_node(patch: Patch) -> None:
+    patch.setattr(Echoes, "show", lambda self, records: self._shown.update(records))
+
+
+def obey_what_may_be_rolled_back(patch: Patch) -> None:
+    patch.setattr(Liveness, "may_act", lambda self, now, version: self.lease.holds(now))
+
+
+def count_a_lease_from_the_echo(patch: Patch) -> None:
+    hear = Lease.hear
+
+    def generous(self: Lease, beat: Beat) -> None:
+        before = self.until
+        hear(self, beat)
+        if self.until > before:
+            self.until += self._timing.lease
+
+    patch.setattr(Lease, "hear", generous)
+
+
+def renew_a_lease_without_a_majority(patch: Patch) -> None:
+    send = Lease.send
+
+    def lax(self: Lease, now: float, timing: Timing | None = None) -> int:
+        self.until = now + self._timing.lease
+        return send(self, now, timing)
+
+    patch.setattr(Lease, "send", lax)
+
+
+def rely_on_the_device_without_asking(patch: Patch) -> None:
+    patch.setattr(
+        Lease, "_confirmed", lambda self, n: self._ballots.majority(self._confirming(n), device=True)
+    )
+
+
+def believe_a_failed_agent(patch: Patch) -> None:
+    ended = Power.ended
+    patch.setattr(
+        Power,
+        "ended",
+        lambda self, node, version, *, switched_off: ended(self, node, version, switched_off=True),
+    )
+
+
+def believe_an_agent_for_ever(patch: Patch) -> None:
+    see = crm.see
+
+    def forgetful(name: str, shown: crm.Shown, *facts: Any, powered_off: int = 0, **more: Any) -> Any:
+        last = shown.records[name].version if powered_off and name in shown.records else 0
+        return see(name, shown, *facts, powered_off=last, **more)
+
+    patch.setattr(host, "see", forgetful)
+    patch.setattr(Power, "due", _due_without_a_version)
+    patch.setattr(Power, "to_switch_on", lambda self, lost: [node for node in self.off if node not in lost])
+
+
+def _due_without_a_version(self: Power, records: Any, lost: Any) -> dict[str, int]:
+    return {node: records[node].version for node in lost if node in records and node not in self.off}
+
+
+def trust_in_guests_without_a_watchdog(patch: Patch) -> None:
+    amend = Round.amend
+
+    def trusting(self: Round, sid: str, **values: object) -> Status:
+        return amend(self, sid, **{key: value for key, value in values.items() if value is not False})
+
+    patch.setattr(Round, "amend", trusting)
+    patch.setattr(agent, "_counts_on", lambda status: status.state in agent.IN_TRANSITION)
+
+
+def disarm_by_what_may_be_rolled_back(patch: Patch) -> None:
+    patch.setattr(agent, "may_disarm", lambda running, *, final: True)
+
+
+def use_a_replica_of_earlier_disks(patch: Patch) -> None:
+    patch.setattr(failover, "newest", lambda needs, vmid, copies: max(copies, key=lambda each: each.at))
+
+
+def use_the_oldest_replica(patch: Patch) -> None:
+    def oldest(self: Board, sid: str, status: Status) -> str | None:
+        copies = self._resources[sid].copies or {}
+        return min(copies.keys() & self.nodes.keys(), key=copies.__getitem__, default=None)
+
+    patch.setattr(Board, "recover", oldest)
+
+
+def leave_guests_on_a_node_in_maintenance(patch: Patch) -> None:
+    usable = (NodeState.ONLINE, NodeState.MAINTENANCE)
+    patch.setattr(Round, "online", lambda self, node: self.nodes.get(node) in usable)
+
+
+@dataclass(frozen=True)
+class Mutation:
+    mutate: Callable[[Patch], None]
+    shape: Shape = THREE
+    first: int = 0
+    """The first seed to try. It is close to one that triggers the rare fault."""
+
+
+MUTATIONS = [
+    Mutation(wait_too_short),
+    Mutation(confirm_a_fenced_node),
+    Mutation(obey_what_may_be_rolled_back),
+    Mutation(count_a_lease_from_the_echo),
+    Mutation(renew_a_lease_without_a_majority),
+    Mutation(rely_on_the_device_without_asking, DEVICE),
+    Mutation(believe_a_failed_agent, AGENTS),
+    Mutation(believe_an_agent_for_ever, AGENTS),
+    Mutation(wait_too_short, FAST),
+    Mutation(trust_in_guests_without_a_watchdog),
+    Mutation(disarm_by_what_may_be_rolled_back, DEVICE),
+    Mutation(use_a_replica_of_earlier_disks, REPLICAS, first=300),
+    Mutation(use_the_oldest_replica, MANY_REPLICAS),
+    Mutation(leave_guests_on_a_node_in_maintenance),
+]
+
+
+@pytest.mark.parametrize("mutation", MUTATIONS, ids=lambda m: m.mutate.__name__)
+@thorough
+def test_the_simulation_catches(mutation: Mutation, monkeypatch: Patch) -> None:
+    mutation.mutate(monkeypatch)
+    for seed in range(mutation.first, mutation.first + 300):
+        try:
+            walk(seed, 300, mutation.shape)
+        except Violation as error:
+            print(f"caught by seed {seed}: {error}")
+            return
+    raise AssertionError("300 seeds saw nothing wrong")

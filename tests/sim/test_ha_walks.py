@@ -1,0 +1,81 @@
+"""Tests HA's guarantees in random walks in which nodes, networks, clocks and daemons fail.
+
+A failing seed is printed; ``kvorum ha simulate --faults random --seed N`` replays it. KVORUM_SEEDS sets the
+number of walks: 120 by default, 500 in CI, 100,000 in ``make soak``.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from ha_shapes import (
+    AGENTS,
+    AGENTS_AND_DEVICE,
+    DEVICE,
+    FAST,
+    FIVE,
+    FOUR_AND_DEVICE,
+    MANY_REPLICAS,
+    REPLICAS,
+    THREE,
+)
+
+from kvorum.ha.simulate.faults import walk
+from kvorum.ha.simulate.walk import Shape
+
+SOAK = bool(os.environ.get("KVORUM_SOAK"))
+SEEDS = int(os.environ.get("KVORUM_SEEDS", "100000" if SOAK else "500" if os.environ.get("CI") else "120"))
+SECONDS = 600 if SOAK else 160
+
+
+@pytest.mark.parametrize(
+    ("shape", "part"),
+    [
+        (THREE, 0.4),
+        (FIVE, 0.1),
+        (DEVICE, 0.2),
+        (AGENTS, 0.2),
+        (AGENTS_AND_DEVICE, 0.1),
+        (REPLICAS, 0.2),
+        (MANY_REPLICAS, 0.1),
+        (FAST, 0.3),
+        (FOUR_AND_DEVICE, 0.1),
+    ],
+)
+def test_no_guest_runs_twice_and_none_stays_off_whatever_fails(shape: Shape, part: float) -> None:
+    resets = checks = 0
+    for seed in range(int(SEEDS * part)):
+        try:
+            world = walk(seed, SECONDS, shape)
+        except Exception:
+            print(f"seed {seed}, {SECONDS} s, {shape}")
+            raise
+        resets += world.counts["reset"] + world.counts["switched_off"]
+        checks += world.counts["checked"]
+    assert resets > SEEDS * part / 4, "hardly any node was reset: the simulation shows nothing"
+    assert checks > SEEDS * part / 4, "hardly ever was it checked that all guests run"
+
+
+def test_a_seed_repeats_its_walk_in_another_process() -> None:
+    command = (
+        Path(sys.executable).with_name("kvorum"),
+        "ha",
+        "simulate",
+        "--faults",
+        "random",
+        "--seed",
+        "19234",
+    )
+    told = ("--nodes", "5", "--replicas", "--hours", "0.1")
+    walks = [
+        subprocess.run(
+            (*command, *told), env={"PYTHONHASHSEED": each}, capture_output=True, check=True
+        ).stdout
+        for each in "12"
+    ]
+    assert walks[0] == walks[1]
+    assert walks[0].count(b"service_started") > 5
