@@ -15,11 +15,14 @@ from kvorum.cluster.remote import RemoteNode
 from kvorum.cluster.service import VERSION_KEY
 from kvorum.core.errors import AuthenticationError, KvorumError
 from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
+from kvorum.server import packages
 
 if TYPE_CHECKING:
     from conftest import Cluster
 
 FORM = {"new_node_ip": "10.0.0.9", "apiversion": "1", "force": "0"}
+
+packages.methods()  # declares the methods of a join, which the fixture ``cluster`` does not import
 
 
 @pytest.fixture
