@@ -9,7 +9,7 @@ from typing import cast
 
 import pytest
 
-from kvorum.corosync import Address, Flag, NodeState, RingId, VoteInfo, Votequorum
+from kvorum.corosync import Address, CorosyncDenied, Flag, NodeState, RingId, VoteInfo, Votequorum
 from kvorum.store.group.corosync import CorosyncGroup
 from kvorum.store.protocol import Ballot, Event, Left, MembersChanged
 
@@ -214,3 +214,25 @@ async def test_a_node_whose_slow_disk_fails_does_not_join_the_group_again(
     finally:
         running.cancel()
         await asyncio.gather(running, return_exceptions=True)
+
+
+async def test_the_group_pauses_before_it_connects_again_after_a_refusal(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Without a pause, the attempts would block the event loop, and so all reads of /etc/pve."""
+    group = CorosyncGroup(lambda _: None, nodeid=1, address="127.0.0.1", settle_seconds=lambda _: 0.0)
+    happened: list[str] = []
+
+    def refuse() -> Votequorum:
+        happened.append("attempt")
+        if happened.count("attempt") == 2:
+            raise asyncio.CancelledError
+        asyncio.get_running_loop().call_soon(happened.append, "other work")
+        raise CorosyncDenied("votequorum_initialize", "CS_ERR_ACCESS")
+
+    monkeypatch.setattr("kvorum.store.group.corosync._RETRY_SECONDS", 0.0)
+    monkeypatch.setattr(group, "_open_votes", refuse)
+    monkeypatch.setattr(group, "_listen", lambda: None)
+    with pytest.raises(asyncio.CancelledError):
+        await group.run(lambda _: None)
+    assert happened == ["attempt", "other work", "attempt"]

@@ -21,6 +21,7 @@ from kvorum.corosync import (
     Address,
     CorosyncBusy,
     CorosyncError,
+    CorosyncGone,
     Cpg,
     Departure,
     Flag,
@@ -37,6 +38,7 @@ log = logging.getLogger(__name__)
 GROUP = "kvorum_store_v1"
 _OPEN_SECONDS = 60.0
 _SEND_SECONDS = 10.0
+_RETRY_SECONDS = 1.0
 _COUNT_SECONDS = 1.0
 """If the last vote count is older than this many seconds, the next incoming message triggers a recount.
 
@@ -108,6 +110,9 @@ class CorosyncGroup:
                     handler(Left(f"no quorum: {error}"))
                     if not isinstance(error, CorosyncBusy):
                         log.warning("the store lost the connection to its group: %s", error)
+                    if not isinstance(error, CorosyncGone | CorosyncBusy):
+                        # ``open_patiently`` pauses only for these two errors, and raises the others at once.
+                        await asyncio.sleep(_RETRY_SECONDS)
             handler(Left(self._left))
             await asyncio.get_running_loop().create_future()
         finally:
