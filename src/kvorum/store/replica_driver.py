@@ -102,6 +102,8 @@ class ReplicaDriver:
         self._listeners: list[Callable[[Heard], None]] = []
         self._silent = False
         self.values = PublishedValues()
+        self._own_values = PublishedValues()
+        """This node's newest values. ``values`` has them only after the group has delivered them."""
         self._broken = ""
         self._told_at = 0.0
         self._show: Callable[[Callable[[], None]], None] | None = None
@@ -242,6 +244,7 @@ class ReplicaDriver:
         """Publish a value to all nodes. Raises ``KvorumError`` if it is larger than 32 KiB."""
         if len(value) > VALUE_BYTES:
             raise KvorumError(f"'{key}' has {len(value)} bytes; at most {VALUE_BYTES} can be published")
+        self._own_values.add(self.node, key, value, ttl)
         self.feed(PublishLocal(key, value, ttl))
 
     def feed(self, event: Event) -> None:
@@ -340,9 +343,8 @@ class ReplicaDriver:
 
     def _publish_again(self) -> None:
         """Publish this node's values again for new members, which do not have them."""
-        for (node, key), (value, ttl) in self.values.current().items():
-            if node == self.node:
-                self.feed(PublishLocal(key, value, ttl))
+        for (_, key), (value, ttl) in self._own_values.current().items():
+            self.feed(PublishLocal(key, value, ttl))
 
     def _synced(self, serial: int) -> None:
         if self._show is None:

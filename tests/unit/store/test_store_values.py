@@ -35,3 +35,15 @@ async def test_a_value_expires_unless_it_is_published_again(
         monkeypatch.setattr(loop, "time", lambda: real() + 61)
         assert not host.values.current() and not client.published("long")
         monkeypatch.undo()
+
+
+async def test_a_value_repeated_for_a_new_member_does_not_replace_a_newer_one(tmp_path: Path) -> None:
+    """Corosync delivers a message that was sent while a ring formed only after the change of members."""
+    async with running_store(Paths.under(tmp_path), node="n1", fuse=False, corosync=False) as host:
+        await host.transact([], (), "", 5)
+        host.publish("key", b"old", 60)
+        await host.transact([], (), "", 5)  # waits for the value, which is ordered first
+        host.publish("key", b"new", 60)
+        host._publish_again()
+        await host.transact([], (), "", 5)
+        assert host.values.current()["n1", "key"][0] == b"new"
