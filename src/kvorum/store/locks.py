@@ -2,8 +2,9 @@
 
 A lock that was not renewed for ``LOCK_SECONDS`` has expired, and anyone may break it. Renewals are published
 in memory only, in the group's total order, so a held lock causes no writes to disk. Each node measures a
-lock's age on its own clock, starting when it learns of the lock or its renewal. After a restart, the node
-starts counting from zero again. So no node breaks a lock early.
+lock's age on its own clock, starting when it learns of the lock or its renewal. After a restart, or after
+it was read-only or out of the group, the node starts counting from zero again.
+So no node breaks a lock early.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from dataclasses import dataclass
 
 from kvorum.core.errors import Conflict
 from kvorum.store.api import Change
-from kvorum.store.protocol import Changed, Published
+from kvorum.store.protocol import Changed, Published, Status, StatusChanged
 from kvorum.store.replica_driver import Heard, ReplicaDriver
 
 LOCK_SECONDS = 120.0
@@ -47,12 +48,14 @@ class Locks:
             for name in driver.tree.names(_PARENT)
             if driver.tree.is_directory(f"{_PARENT}/{name}")
         }
+        self._away = not driver.status.writable
+        """Whether the other nodes may be taking and renewing locks without this node."""
         self.close = driver.listen(self._heard)
 
     def expired(self, path: str) -> bool:
         """Returns whether the lock at ``path`` has expired."""
         held = self._held.get(path)
-        return held is None or held.until <= self._loop.time()
+        return held is None or (not self._away and held.until <= self._loop.time())
 
     def renew(self, path: str) -> None:
         """Renew the lock for 120 s. Raises ``Conflict`` if another node holds it."""
@@ -74,6 +77,19 @@ class Locks:
                 # Nodes repeat their values for a new member, even the renewal of a lock that they released.
                 if path in self._held and until >= self._held[path].until:
                     self._held[path] = _Held(until, node)
+            case StatusChanged(status):
+                self._status_changed(status)
+
+    def _status_changed(self, status: Status) -> None:
+        """Restart the time of all locks when this node is back.
+
+        A lock that was released and taken again in the meantime looks unchanged.
+        """
+        if not status.writable:
+            self._away = self._away or not status.changing or not status.members
+        elif self._away:
+            self._away = False
+            self._held = {path: self._new_hold(held.holder) for path, held in self._held.items()}
 
     def _changed(self, changes: Sequence[Change], node: str) -> None:
         """Apply changes of lock directories.

@@ -12,10 +12,11 @@ from kvorum.core.paths import Paths
 from kvorum.store import Change, Delete, MakeDirectory, Rename, locks
 from kvorum.store.daemon import running_store
 from kvorum.store.locks import Locks, is_lock
-from kvorum.store.protocol import Changed, Published
+from kvorum.store.protocol import Changed, Left, Published, Status, StatusChanged
 from kvorum.store.replica_driver import ReplicaDriver
 
 LOCK = "priv/lock/file-user_cfg"
+WRITABLE = StatusChanged(Status(True, False, "", frozenset({1, 2})))
 
 
 @pytest.fixture
@@ -107,3 +108,39 @@ async def test_a_repeated_renewal_of_the_previous_holder_does_not_affect_a_new_l
     clock.now += 10
     assert not held.expired(LOCK)
     assert held._held[LOCK].holder == "n1"
+
+
+@pytest.mark.parametrize(
+    "away", [Status(False, False, "no quorum", frozenset({1})), Status(False, True, "paused", frozenset())]
+)
+async def test_a_node_that_was_cut_off_breaks_no_lock_early(host: ReplicaDriver, away: Status) -> None:
+    """Another node may have released the lock and taken it again. The tree then looks the same."""
+    await host.transact([MakeDirectory(LOCK)], (), "", 5)
+    held = Locks(host)
+    clock = Time(held)
+    host._tell(StatusChanged(away))
+    clock.now += 2 * locks.LOCK_SECONDS
+    assert not held.expired(LOCK)
+    host._tell(WRITABLE)
+    clock.now += locks.LOCK_SECONDS - 1
+    assert not held.expired(LOCK)
+    clock.now += 2
+    assert held.expired(LOCK)
+
+
+async def test_a_change_of_the_other_members_does_not_extend_a_lock(host: ReplicaDriver) -> None:
+    await host.transact([MakeDirectory(LOCK)], (), "", 5)
+    held = Locks(host)
+    Time(held).now += locks.LOCK_SECONDS + 1
+    host._tell(StatusChanged(Status(False, True, "comparing", frozenset({1, 2}))))
+    host._tell(WRITABLE)
+    assert held.expired(LOCK)
+
+
+async def test_a_node_that_started_without_quorum_breaks_no_lock_early(host: ReplicaDriver) -> None:
+    await host.transact([MakeDirectory(LOCK)], (), "", 5)
+    host.feed(Left("no quorum"))
+    held = Locks(host)
+    Time(held).now += 2 * locks.LOCK_SECONDS
+    host._tell(WRITABLE)
+    assert not held.expired(LOCK)
