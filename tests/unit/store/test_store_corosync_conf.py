@@ -184,3 +184,13 @@ async def test_corosyncs_refusal_is_reported_while_the_former_text_is_in_force_a
         assert host.values.current()["n1", REFUSED][0] == b"corosync refused version 2"
         host._tell(Published("n1", RUNNING, b"%d" % version, 30.0))
     assert host.values.current()["n1", REFUSED][0] == b""
+
+
+@pytest.mark.parametrize("start", ["", "x"])
+async def test_a_long_reason_is_cut_between_two_characters(
+    face: Filesystem, monkeypatch: pytest.MonkeyPatch, start: str
+) -> None:
+    monkeypatch.setattr(face._corosync_conf, "_errors", lambda _: (start + "ä" * 3000,))
+    with pytest.raises(pyfuse3.FUSEError):
+        await written(face, b"corosync.conf", NEW.text)
+    assert b"refused" in face._virtual.content(".members")

@@ -75,7 +75,8 @@ class Judge:
         if errors:
             sentence = "; ".join(errors)
             log.warning("refused a new corosync.conf: %s; the cluster keeps its present version", sentence)
-            self._driver.publish(REFUSED, sentence.encode()[:4000], REFUSED_SECONDS)
+            cut = sentence.encode()[:4000].decode(errors="ignore")  # drops half a character at the end
+            self._driver.publish(REFUSED, cut.encode(), REFUSED_SECONDS)
             raise Refused(sentence)
         self._forget_refusal()
 
