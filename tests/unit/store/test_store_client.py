@@ -213,3 +213,15 @@ async def test_a_change_that_is_too_large_is_not_blamed_on_quorum(
             await client.write("x", bytes(10_000))
         assert refused.type is KvorumError and "at most 10000" in str(refused.value)
         assert client.read("x") is None
+
+
+async def test_a_history_request_reports_a_slow_database(
+    paths: Paths, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def too_slow() -> None:
+        raise TimeoutError
+
+    async with store(paths) as host, StoreClient(paths.store_socket) as client:
+        monkeypatch.setattr(host, "settle", too_slow)
+        with pytest.raises(KvorumError, match="can't read the history of 'f'"):
+            await client.history("f")

@@ -234,7 +234,7 @@ class StoreClient(Store):
         writer = await self._wait_connected(_GRACE)
         self._requests += 1
         message = messages.ReadHistory(self._requests, path, number, most)
-        await self._ask(writer, message, _HISTORY_SECONDS)
+        await self._ask(writer, message, _HISTORY_SECONDS + _GRACE)
         return self._histories.pop(message.id)
 
     async def _ask(

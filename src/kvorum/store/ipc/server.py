@@ -292,7 +292,7 @@ class Server:
             version = 0
             match message:
                 case stream.ReadHistory(number, path, revision, most):
-                    await self._driver.settle()
+                    await self._settle(path)
                     found = await asyncio.to_thread(read_history, self._driver.database, path, revision, most)
                     client.send(stream.frame(stream.History(number, found)))
                     return
@@ -310,6 +310,16 @@ class Server:
         except KvorumError as error:
             reply = stream.Reply(message.id, 0, stream.error_name(error), str(error))
         client.send(stream.frame(reply))
+
+    async def _settle(self, path: str) -> None:
+        """Wait until the database has the whole history. Raises ``KvorumError`` if that takes too long."""
+        try:
+            await self._driver.settle()
+        except TimeoutError:
+            raise KvorumError(
+                f"can't read the history of '{path}', because the database '{self._driver.database}' does "
+                "not take the newest changes; check this node's disk, or ask another node"
+            ) from None
 
 
 def _size(message: stream.Changes) -> int:
