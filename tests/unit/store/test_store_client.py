@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import AsyncExitStack
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -12,6 +13,8 @@ from kvorum.core.errors import Conflict, KvorumError, NoQuorum, ParameterError
 from kvorum.core.paths import Paths
 from kvorum.store import Delete, Expect, File, MakeDirectory, Rename, StoreClient, Write
 from kvorum.store.daemon import running_store
+from kvorum.store.group.membership import standalone
+from kvorum.store.ipc import messages
 
 
 @pytest.fixture
@@ -225,3 +228,28 @@ async def test_a_history_request_reports_a_slow_database(
         monkeypatch.setattr(host, "settle", too_slow)
         with pytest.raises(KvorumError, match="can't read the history of 'f'"):
             await client.history("f")
+
+
+async def test_a_client_reconnects_quickly_after_a_good_connection(
+    paths: Paths, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pauses: list[float] = []
+
+    async def connect(*_: object, **__: object) -> tuple[asyncio.StreamReader, Mock]:
+        if len(pauses) < 3:
+            raise ConnectionRefusedError
+        reader = asyncio.StreamReader()
+        reader.feed_data(messages.frame(messages.Members(standalone("n1"))))
+        reader.feed_eof()
+        return reader, Mock()
+
+    async def pause(seconds: float) -> None:
+        pauses.append(seconds)
+        if len(pauses) == 4:
+            raise asyncio.CancelledError
+
+    with monkeypatch.context() as patched, pytest.raises(asyncio.CancelledError):
+        patched.setattr(asyncio, "open_unix_connection", connect)
+        patched.setattr(asyncio, "sleep", pause)
+        await StoreClient(paths.store_socket)._run()
+    assert pauses == [0.05, 0.1, 0.2, 0.05]

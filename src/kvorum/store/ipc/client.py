@@ -51,6 +51,8 @@ class StoreClient(Store):
         self._leased: dict[int, float] = {}
         self._holders: dict[str, str] = {}
         self._requests = 0
+        self._pause = _RETRY_MIN
+        """Seconds to wait before the next attempt to connect."""
         self._task: asyncio.Task[None] | None = None
 
     async def start(self, timeout: float = 30.0) -> None:
@@ -269,19 +271,17 @@ class StoreClient(Store):
     # The mirror
 
     async def _run(self) -> None:
-        pause = _RETRY_MIN
         try:
             while True:
                 try:
                     await self._session()
-                    pause = _RETRY_MIN
                 except (OSError, asyncio.IncompleteReadError):
                     log.debug("can't connect to the store on %s", self._socket)
                 except (ValueError, msgspec.MsgspecError) as error:
                     log.error("the store sent invalid data; reconnecting: %s", error)
                     self._mark = b""
-                await asyncio.sleep(pause)
-                pause = min(pause * 2, _RETRY_MAX)
+                await asyncio.sleep(self._pause)
+                self._pause = min(self._pause * 2, _RETRY_MAX)
         finally:
             self._disconnected()
 
@@ -325,6 +325,7 @@ class StoreClient(Store):
             case messages.Members(membership):
                 # The server sends this message after the tree, so the mirror is complete now.
                 self._connected.set()
+                self._pause = _RETRY_MIN
                 if membership != self._membership:
                     self._membership = membership
                     listed = membership.nodes
