@@ -16,7 +16,7 @@ import os
 import signal
 import socket
 import sys
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractContextManager, AsyncExitStack
 from pathlib import Path
 
@@ -83,6 +83,7 @@ async def running_store(
         await stack.enter_async_context(server.running())
         task = asyncio.get_running_loop().create_task(driver.run())
         stack.push_async_callback(_end, task)
+        stack.enter_context(_interrupted_by_end_of(task))
         preparing = asyncio.get_running_loop().create_task(_prepare(driver))
         stack.push_async_callback(_end, preparing)
         if fuse:
@@ -112,6 +113,25 @@ async def _prepare(driver: ReplicaDriver) -> None:
             await driver.transact(missing, (), "pve-cluster", 20.0)
         except (Conflict, NoQuorum, OutcomeUnknown) as error:
             log.info("can't create the directories of this node yet: %s", error)
+
+
+@contextlib.contextmanager
+def _interrupted_by_end_of(task: asyncio.Task[None]) -> Iterator[None]:
+    """Cancel the current task if ``task`` ends within the block. ``_end`` then raises the task's error.
+
+    Without its replica, the store would keep reporting its last status to its clients.
+    """
+    owner = asyncio.current_task()
+    assert owner is not None
+
+    def interrupt(_: object) -> None:
+        owner.cancel()
+
+    task.add_done_callback(interrupt)
+    try:
+        yield
+    finally:
+        task.remove_done_callback(interrupt)
 
 
 async def _end(task: asyncio.Task[None]) -> None:

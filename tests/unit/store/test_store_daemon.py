@@ -1,9 +1,17 @@
-"""Tests the imports of the store's daemon."""
+"""Tests the imports of the store's daemon, and its end after an internal error."""
 
 from __future__ import annotations
 
+import asyncio
 import subprocess
 import sys
+from pathlib import Path
+
+import pytest
+
+from kvorum.core.paths import Paths
+from kvorum.store.daemon import run_store
+from kvorum.store.group.group import LocalGroup
 
 PROBE = """
 import sys
@@ -21,3 +29,17 @@ with without_trio():
 def test_the_daemon_does_without_trio_and_leaves_it_to_others() -> None:
     done = subprocess.run([sys.executable, "-c", PROBE], capture_output=True, text=True, timeout=60)
     assert done.returncode == 0, done.stderr
+
+
+async def test_the_store_ends_when_its_replica_fails(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise it would keep telling its clients that it has quorum, and systemd would not restart it."""
+
+    async def fail(*_: object) -> None:
+        raise RuntimeError("an internal error")
+
+    monkeypatch.setattr(LocalGroup, "run", fail)
+    store = asyncio.create_task(run_store(Paths.under(tmp_path), node="n1", fuse=False, corosync=False))
+    await asyncio.wait({store}, timeout=10)
+    assert store.done()
+    with pytest.raises(RuntimeError, match="an internal error"):
+        store.result()
