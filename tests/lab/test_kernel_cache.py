@@ -150,3 +150,15 @@ async def test_a_page_mapped_during_a_write_does_not_stay_stale(face: Face, open
         new = face.host.tree.read("a")
         assert new is not None
         await assert_told(reader, "read the map", "a", new.data.hex, "the writer's close")
+
+
+@pytest.mark.parametrize(
+    ("source", "target", "mode"),
+    [("a", "priv/a", "600"), ("a", "nodes/n2/pve-ssl.key", "600"), ("priv/a", "a", "640")],
+)
+async def test_a_moved_file_has_the_mode_of_its_new_place(
+    face: Face, source: str, target: str, mode: str
+) -> None:
+    await face.sh(f"mkdir -p priv nodes/n2 && echo a > {source} && stat {source}", check=True)
+    shown = f'until [ "$(stat -c %a {target})" = {mode} ]; do :; done'
+    await face.sh(f"mv {source} {target} && timeout {TOLD_S} sh -c '{shown}'", check=True)

@@ -50,7 +50,7 @@ from kvorum.store.fuse.transactions import Transactions, requester
 from kvorum.store.fuse.virtual_files import LINKS, VirtualFiles, link_target
 from kvorum.store.group.membership import MembershipSource
 from kvorum.store.locks import LOCK_SECONDS, Locks, is_lock
-from kvorum.store.names import check_path
+from kvorum.store.names import check_path, is_hidden
 from kvorum.store.protocol import Changed, Published, StatusChanged
 from kvorum.store.replica_driver import Heard, ReplicaDriver
 from kvorum.store.tree import MAX_ENTRIES, MAX_TOTAL_BYTES
@@ -297,7 +297,8 @@ class Filesystem(pyfuse3.Operations):
             await self._transactions.commit(requester(ctx), Rename(source, target))
         self._cache.lost_its_name(target, replaced)
         self._inodes.renamed(source, target)
-        if overtaken:  # the kernel is moving an entry that predates another node's change
+        other_mode = is_hidden(source, self._driver.node) != is_hidden(target, self._driver.node)
+        if overtaken or other_mode:  # the kernel is moving an entry that is out of date
             self._cache.notify_entry(target)
 
     async def _refuse(self, *_: Any, **__: Any) -> Any:
