@@ -33,7 +33,8 @@ MIB = 1 << 20
 
 
 @pytest.mark.skipif(not shutil.which(QEMU), reason="no QEMU here")
-async def test_a_run_finds_every_method_of_its_target(tmp_path: Path) -> None:
+async def test_a_run_finds_every_method_of_its_target(tmp_path_factory: pytest.TempPathFactory) -> None:
+    tmp_path = tmp_path_factory.mktemp("run")  # a socket's path has at most 107 bytes
     store, paths = MemoryStore("n1"), Paths.under(tmp_path / "node")
     await store.write("storage.cfg", f"dir: local\n\tpath {tmp_path}/vz\n\tcontent images\n")
     await store.write("replication.cfg", "local: 100-0\n\ttarget n1\n\tdisable 1\n")
