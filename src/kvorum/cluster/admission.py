@@ -1,7 +1,7 @@
 """Checks whether a node may create or join a cluster. Pure.
 
-Both the joining node and the admitting node run these checks. Each function returns all reasons for a refusal
-at once, as sentences. An empty list means that the checks have passed.
+The joining node calls ``join_refusals`` and ``clock_refusals``, and the admitting node calls ``admit``. Each
+check returns all reasons for a refusal at once, as sentences. An empty list means that the check has passed.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """Asks a cluster whether this node can join it, before anything is changed.
 
-The node that admits this one checks again (``admission``), because the cluster may change in between.
+The node that admits this one checks the version, the name and the addresses again (``admission.admit``),
+because the cluster may change in between.
 """
 
 from __future__ import annotations

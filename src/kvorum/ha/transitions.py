@@ -3,11 +3,22 @@
 Each function looks at one resource and changes its state at most once. The manager calls them until nothing
 changes any more.
 
-    request_start ─► started ─► migrate, relocate ─► started
-                     started ─► request_stop ─► stopped ─► request_start
-    any of these ─► fence ─► recovery ─► started, request_stop        its node is lost
-    started, request_stop ─► error ─► stopped                         start or stop fails; disabled by hand
-    started, request_stop, stopped ─► freeze ─► started, request_stop its node's LRM restarts
+In normal operation:
+
+    request_start ─► started ─► request_stop ─► stopped ─► request_start
+    started ─► migrate or relocate ─► started
+
+If the resource's node is lost:
+
+    any state above ─► fence ─► recovery ─► started or request_stop
+
+If a start, a stop or a recovery fails, the resource stays in ``error`` until an administrator disables it:
+
+    started, request_stop or recovery ─► error ─► stopped
+
+While the LRM of the resource's node restarts:
+
+    started, request_stop or stopped ─► freeze ─► started or request_stop
 """
 
 from __future__ import annotations

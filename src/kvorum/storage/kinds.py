@@ -1,7 +1,7 @@
 """The supported kinds of storage, by their names in storage.cfg.
 
-To add a kind, write a module and add its class here. The class itself describes its capabilities, settings
-and types of content.
+Each class describes its own capabilities, settings and types of content. A new kind belongs in ``KINDS``, and
+its new settings in ``storage.config``. "How to add" in CONTRIBUTING.md lists all steps.
 """
 
 from __future__ import annotations

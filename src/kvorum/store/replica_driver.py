@@ -140,6 +140,7 @@ class ReplicaDriver:
         """Delay the acknowledgement of changes until they are visible in this node's /etc/pve.
 
         ``show(then)`` must call ``then`` once the changes are visible, or after a short timeout.
+        ``fuse.kernel_cache`` sets this callback.
         """
         self._show = show
 

@@ -53,7 +53,7 @@ def close_all(opened: Mapping[str, int]) -> None:
 
 
 def check(key: str, usb: Usb) -> None:
-    """Raise ``GuestConfigError`` if the setting does not name a device of the host."""
+    """Raise ``GuestConfigError`` if the setting uses ``mapping``, which is not supported."""
     if usb.mapping:
         raise GuestConfigError(
             f"{key}: mapping={usb.mapping}: mappings are not supported; use host=VENDOR:PRODUCT"
