@@ -129,6 +129,27 @@ async def test_without_a_requested_rate_the_smallest_limit_applies(asked: Asked)
     assert await asked.rate("migrate", target="n2", with_local_disks="1") == 200
 
 
+@pytest.mark.parametrize(
+    ("disk", "targetstorage", "rate"),
+    [
+        ("local", "slow", 70),
+        ("local", "local:slow", 70),
+        ("local", "shared:slow", 200),
+        ("local", "missing", 200),  # the migration's own check reports it
+        ("shared", "slow", 1000),
+        ("shared", "shared:slow", 70),
+    ],
+)
+async def test_a_migration_keeps_the_limit_of_each_storage_that_it_writes_to(
+    asked: Asked, tmp_path: Path, disk: str, targetstorage: str, rate: int
+) -> None:
+    store = asked.world.shared
+    slow = f"\ndir: slow\n\tpath {tmp_path}/slow\n\tcontent images\n\tbwlimit migration=70\n"
+    await store.write("storage.cfg", store.read("storage.cfg").text + slow)
+    await store.write("nodes/n1/qemu-server/100.conf", f"scsi0: {disk}:100/vm-100-disk-0.raw,size=1M\n")
+    assert await asked.rate("migrate", target="n2", targetstorage=targetstorage) == rate
+
+
 async def test_a_clones_mac_addresses_have_the_clusters_prefix(asked: Asked) -> None:
     await asked.world.shared.write("datacenter.cfg", "mac_prefix: 02:AB\n")
     await asked.rate("clone", newid="200")

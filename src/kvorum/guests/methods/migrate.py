@@ -131,13 +131,14 @@ async def migrate(ctx: Context, p: MigrateParameters) -> Work:
     """Migrate virtual machine. Creates a new migration task."""
     manager = ctx.service(GuestManager)
     manager.check_quorum()
+    targets = storage_map(p.targetstorage)
     options = MigrationOptions(
         vmid=p.vmid,
         target=p.target,
         online=p.online,
         with_local_disks=p.with_local_disks,
-        storages=storage_map(p.targetstorage),
-        rate_kib_s=migration_rate(ctx, p.vmid, p.bwlimit),
+        storages=targets,
+        rate_kib_s=migration_rate(ctx, p.vmid, p.bwlimit, targets),
         **transport(ctx.store, p.migration_type, p.migration_network),
         who=ctx.identity.name,
     )
@@ -150,7 +151,7 @@ async def migrate(ctx: Context, p: MigrateParameters) -> Work:
     wanted = Wanted("migrate", p.vmid, ctx.identity.name, target=p.target)
     if (work := high_availability(ctx).work(wanted)) is not None:
         return work
-    _check_target_storages(ctx, options.storages or {})
+    _check_target_storages(ctx, targets)
 
     async def run(log: TaskLog) -> None:
         log.line(f"starting migration of VM {p.vmid} to node '{p.target}'")
@@ -173,10 +174,12 @@ def migration_of(ctx: Context, options: MigrationOptions, log: TaskLog) -> Migra
     return Migration(services, options, log)
 
 
-def migration_rate(ctx: Context, vmid: int, asked: int | None) -> int:
+def migration_rate(
+    ctx: Context, vmid: int, asked: int | None, targets: Mapping[str, str] | None = None
+) -> int:
     """Returns the speed limit of a guest's migration, in KiB/s; 0 for none. Raises ``KvorumError``."""
     config, storages = ctx.service(GuestManager).registry.config(vmid), ctx.service(Storages).config()
-    return rate_kib_s(ctx, "migration", asked, copied_storages(config, storages))
+    return rate_kib_s(ctx, "migration", asked, copied_storages(config, storages, targets))
 
 
 def _check_target_storages(ctx: Context, storages: Mapping[str, str]) -> None:

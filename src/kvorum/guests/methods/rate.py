@@ -8,6 +8,7 @@ from kvorum.core.errors import ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_disk_key
+from kvorum.guests.migration.options import target_storage
 from kvorum.guests.volumes.references import named
 from kvorum.interface import Context
 from kvorum.storage import StorageConfig, Storages, UsedStorage
@@ -31,10 +32,20 @@ def rate_kib_s(ctx: Context, operation: str, asked: int | None, storages: Iterab
     return rate_of(operation, asked, cluster_option(ctx.store, "bwlimit"), touched)
 
 
-def copied_storages(config: GuestConfig, storages: StorageConfig) -> list[str]:
-    """Returns the storages whose volumes a migration copies: those of the guest that are not shared."""
-    used = {each.volume.storage for each in named(config) if not each.snapshot}
-    return [name for name in sorted(used) if not storages.get(name).shared]
+def copied_storages(
+    config: GuestConfig, storages: StorageConfig, targets: Mapping[str, str] | None = None
+) -> list[str]:
+    """Returns the storages that a migration copies volumes from or to. ``targets`` is its ``targetstorage``.
+
+    A target that does not exist is left out, because the migration's own check reports it.
+    """
+    copied: set[str] = set()
+    for here in {each.volume.storage for each in named(config) if not each.snapshot}:
+        shared = storages.get(here).shared
+        there = target_storage(targets or {}, here, shared=shared)
+        if not shared or there != here:
+            copied |= {here, there}
+    return [entry.id for entry in storages.entries if entry.id in copied]
 
 
 def _volume(key: str, source: str) -> VolumeId:

@@ -25,5 +25,9 @@ class MigrationOptions:
 
     def storage(self, here: str, *, shared: bool = False) -> str:
         """Returns the target's storage for the storage ``here``."""
-        wanted = self.storages or {}
-        return wanted.get(here, here if shared else wanted.get("*", here))
+        return target_storage(self.storages or {}, here, shared=shared)
+
+
+def target_storage(storages: Mapping[str, str], here: str, *, shared: bool) -> str:
+    """Returns the target's storage for ``here``. ``storages`` is like ``MigrationOptions.storages``."""
+    return storages.get(here, here if shared else storages.get("*", here))
