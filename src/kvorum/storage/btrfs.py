@@ -49,7 +49,6 @@ class BtrfsStorage(DirectoryStorage):
             clones=frozenset({"raw", "qcow2"}),
             snapshot_clones=True,
             thin=True,
-            send_receive=True,
         )
 
     def _activate(self) -> None:

@@ -70,11 +70,6 @@ class Capabilities:
     """Whether linked clones of snapshots are possible, and not only of bases."""
     thin: bool = False
     """Whether space is allocated when data is written, and not when the volume is created."""
-    send_receive: bool = False
-    """Whether the storage can send the difference between snapshots to another node.
-
-    Replication does not use this capability. It needs ``snapshots``.
-    """
     owners: bool = True
     """Whether a guest's uid can be made the owner of a file. If not, only root can open the files."""
 

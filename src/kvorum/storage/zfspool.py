@@ -94,7 +94,6 @@ class ZfsPoolStorage(DiskStorage):
             snapshots_by=SnapshotBy.STORAGE,
             clones=frozenset({"raw"}),
             thin=self.sparse,
-            send_receive=True,
         )
 
     async def activate(self) -> None:
