@@ -182,6 +182,38 @@ async def test_a_spoilt_journal_sets_the_database_aside(tmp_path: Path) -> None:
     assert len(list(tmp_path.glob("config.db.damaged-*-log"))) == 1
 
 
+async def journaled(path: Path, *records: Record) -> None:
+    """Run the disk once, and write the records through the journal."""
+    load(path)
+    synced: asyncio.Queue[int] = asyncio.Queue()
+    disk = Disk(path, synced.put_nowait, failed, failed)
+    assert await asyncio.wait_for(synced.get(), 10) == 0  # the journal is open now
+    for one in records:
+        disk.write(one)
+    await disk.close()
+
+
+async def test_a_new_database_gets_no_records_from_the_journal_of_a_removed_one(tmp_path: Path) -> None:
+    """An administrator moves config.db away, and leaves config.db-log where it is."""
+    path = tmp_path / "config.db"
+    await journaled(path, *(record(serial, "other-cluster", b"x") for serial in (1, 2, 3)))
+    path.rename(tmp_path / "moved")
+    await journaled(path, record(1, "ours", b"x"))
+    stored = load(path)
+    assert (stored.version, stored.tree.names("")) == (1, ("ours",))
+
+
+async def test_a_restored_database_gets_no_records_from_the_runs_after_its_backup(tmp_path: Path) -> None:
+    path = tmp_path / "config.db"
+    await journaled(path, record(1, "saved", b"x"))
+    backup = path.read_bytes()
+    await journaled(path, *(record(serial, "undone", b"x") for serial in (2, 3, 4)))
+    path.write_bytes(backup)
+    await journaled(path, record(2, "new", b"x"))
+    stored = load(path)
+    assert (stored.version, stored.tree.names("")) == (2, ("new", "saved"))
+
+
 async def test_records_too_large_for_the_journal_keep_their_place(tmp_path: Path) -> None:
     path = tmp_path / "config.db"
     load(path)

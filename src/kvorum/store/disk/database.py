@@ -193,7 +193,8 @@ class Database:
         """Open a database that ``load`` has already read. Raises ``sqlite3.Error`` and ``OSError``."""
         self._connection = _connect(path)
         meta = dict(self._connection.execute("SELECT key, value FROM meta"))
-        self.life = int(meta.get("life", 0)) + 1
+        # If an administrator removed or replaced the database, the journal has generations that it lacks.
+        self.life = max(int(meta.get("life", 0)), journal.newest_life(journal_path(path))) + 1
         """The generation number of the new journal. The first commit records it."""
         self.waiting = _with_before(self._connection, _waiting(path, meta))
         """The records of the previous journal that this database lacks."""

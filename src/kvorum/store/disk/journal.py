@@ -119,11 +119,7 @@ def read(path: Path, life: int, applied: int) -> list[tuple[int, bytes]]:
     Returns an empty list if there is no journal. Raises ``DamagedJournal`` if a synced record is missing, and
     ``OSError`` if the file can't be read.
     """
-    try:
-        content = path.read_bytes()
-    except FileNotFoundError:
-        return []
-    found = {sequence: (synced, data) for sequence, synced, data in _records(content, life)}
+    found = {sequence: (synced, data) for lived, sequence, synced, data in _records(path) if lived == life}
     promised = max((synced for synced, _ in found.values()), default=0)
     records: list[tuple[int, bytes]] = []
     sequence = applied + 1
@@ -135,11 +131,20 @@ def read(path: Path, life: int, applied: int) -> list[tuple[int, bytes]]:
     return records
 
 
-def _records(content: bytes, life: int) -> Iterator[tuple[int, int, bytes]]:
-    """Yields (sequence, synced, data) for each intact record of generation ``life``, from both halves.
+def newest_life(path: Path) -> int:
+    """Returns the highest generation of the journal's records, or 0 if it has none. Raises ``OSError``."""
+    return max((life for life, _, _, _ in _records(path)), default=0)
+
+
+def _records(path: Path) -> Iterator[tuple[int, int, int, bytes]]:
+    """Yields (generation, sequence, synced, data) for each intact record, from both halves.
 
     This includes records that the database already has; their sequences are lower.
     """
+    try:
+        content = path.read_bytes()
+    except FileNotFoundError:
+        return
     for start in range(0, len(content), HALF_BYTES):
         place, end = start, min(start + HALF_BYTES, len(content))
         while place + _OVERHEAD <= end:
@@ -149,8 +154,7 @@ def _records(content: bytes, life: int) -> Iterator[tuple[int, int, bytes]]:
             data = content[place + _OVERHEAD : place + _OVERHEAD + length]
             whole = magic == _MAGIC and place + _OVERHEAD + length <= end
             if whole and zlib.crc32(data, zlib.crc32(head)) == crc:
-                if lived == life:
-                    yield sequence, synced, data
+                yield lived, sequence, synced, data
                 place += -(-(_OVERHEAD + length) // BLOCK_BYTES) * BLOCK_BYTES
             else:
                 place += BLOCK_BYTES
