@@ -14,6 +14,7 @@ from unittest.mock import Mock
 import pytest
 from msgspec import structs
 
+from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError, NoQuorum
 from kvorum.core.paths import Paths
 from kvorum.ha import status_file
@@ -112,13 +113,8 @@ async def until(true: Callable[[], bool]) -> None:
 
 @contextlib.asynccontextmanager
 async def cancelled_at_the_end(*works: Coroutine[object, object, None]) -> AsyncIterator[None]:
-    tasks = [asyncio.create_task(work) for work in works]
-    try:
+    async with cancelled_on_exit(*map(asyncio.create_task, works)):
         yield
-    finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
 
 
 class World:
