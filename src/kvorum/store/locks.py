@@ -49,7 +49,7 @@ class Locks:
             if driver.tree.is_directory(f"{_PARENT}/{name}")
         }
         self._away = not driver.status.writable
-        """Whether the other nodes may be taking and renewing locks without this node."""
+        """True while this node is read-only or out of the group. It can then miss changes of locks."""
         self.close = driver.listen(self._heard)
 
     def expired(self, path: str) -> bool:
