@@ -83,7 +83,7 @@ class DeadlineExceeded(KvorumError):
 
 
 def unknown_node(node: str, nodes: Collection[str]) -> str:
-    """Return the error message for a node name that is not among the cluster's ``nodes``."""
+    """Returns the error message for a node name that is not among the cluster's ``nodes``."""
     return f"the cluster has no node '{node}', only {', '.join(nodes)}"
 
 

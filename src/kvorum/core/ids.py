@@ -19,7 +19,7 @@ _NODE, _STORAGE = re.compile(NODE), re.compile(STORAGE)
 
 
 def node_name(text: str) -> str:
-    """Return ``text`` if it is a valid node name (one DNS label, RFC 1123), else raise ``ValueError``."""
+    """Returns ``text`` if it is a valid node name (one DNS label, RFC 1123), else raise ``ValueError``."""
     if not _NODE.fullmatch(text):
         raise ValueError(
             f"'{text}' is not a node name; use 1 to 63 letters, digits and hyphens, and no hyphen at the "
@@ -29,7 +29,7 @@ def node_name(text: str) -> str:
 
 
 def vmid(value: int | str) -> int:
-    """Return the guest id as an integer. Raises ``ValueError`` unless it is from 100 to 999999999."""
+    """Returns the guest id as an integer. Raises ``ValueError`` unless it is from 100 to 999999999."""
     text = str(value)
     if not (text.isascii() and text.isdigit()) or not VMID_MIN <= int(text) <= VMID_MAX:
         raise ValueError(f"'{value}' is not a VM id; use a whole number from {VMID_MIN} to {VMID_MAX}")
@@ -37,7 +37,7 @@ def vmid(value: int | str) -> int:
 
 
 def storage_name(text: str) -> str:
-    """Return ``text`` if it is a valid storage name, else raise ``ValueError``."""
+    """Returns ``text`` if it is a valid storage name, else raise ``ValueError``."""
     if not _STORAGE.fullmatch(text):
         raise ValueError(
             f"'{text}' is not a storage name; start with a letter, then use letters, digits, '-', '_', "

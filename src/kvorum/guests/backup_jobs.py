@@ -13,5 +13,5 @@ class GuestBackupJobs:
 
 
 def guest_backup_jobs(ctx: Context) -> GuestBackupJobs:
-    """Return the registered ``GuestBackupJobs`` service, or a default that does nothing."""
+    """Returns the registered ``GuestBackupJobs`` service, or a default that does nothing."""
     return ctx.services.find(GuestBackupJobs) or GuestBackupJobs()

@@ -34,22 +34,22 @@ class HighAvailability:
     """The interface to HA. This default implementation manages no guest; ``kvorum.ha`` overrides it."""
 
     def work(self, wanted: Wanted) -> Work | None:
-        """Return the task that passes the request to HA, or ``None`` if HA does not manage the guest.
+        """Returns the task that passes the request to HA, or ``None`` if HA does not manage the guest.
 
         Raises ``KvorumError`` if HA can't carry out the request.
         """
         return None
 
     def status(self, vmid: int) -> dict[str, object]:
-        """Return the ``ha`` field of a guest's status in the API, such as ``{"managed": 0}``."""
+        """Returns the ``ha`` field of a guest's status in the API, such as ``{"managed": 0}``."""
         return {"managed": 0}
 
     def armed(self) -> bool:
-        """Return whether HA has resources and is either not fully disarmed or about to be armed again."""
+        """Returns whether HA has resources and is either not fully disarmed or about to be armed again."""
         return False
 
     async def starting_at_boot(self, vmids: Collection[int]) -> frozenset[int]:
-        """Return the ids among ``vmids`` of the guests that HA starts itself when the host boots."""
+        """Returns the ids among ``vmids`` of the guests that HA starts itself when the host boots."""
         return frozenset()
 
     def check_destroy(self, vmid: int, *, purge: bool) -> None:
@@ -68,5 +68,5 @@ class HighAvailability:
 
 
 def high_availability(ctx: Context) -> HighAvailability:
-    """Return the registered ``HighAvailability`` service, or a default that manages no guest."""
+    """Returns the registered ``HighAvailability`` service, or a default that manages no guest."""
     return ctx.services.find(HighAvailability) or HighAvailability()

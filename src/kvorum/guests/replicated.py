@@ -24,5 +24,5 @@ class GuestReplication:
 
 
 def guest_replication(ctx: Context) -> GuestReplication:
-    """Return the registered ``GuestReplication`` service, or a default that replicates no guest."""
+    """Returns the registered ``GuestReplication`` service, or a default that replicates no guest."""
     return ctx.services.find(GuestReplication) or GuestReplication()

@@ -58,12 +58,12 @@ class Outlook:
 
 
 def admission(status: ManagerStatus, facts: Facts) -> tuple[Outlook, ...]:
-    """Return an ``Outlook`` for each node with a resource that would fit nowhere else if the node failed."""
+    """Returns an ``Outlook`` for each node with a resource that would fit nowhere else if the node failed."""
     return tuple(each for each in outlooks(status, facts) if each.shortages)
 
 
 def outlooks(status: ManagerStatus, facts: Facts) -> tuple[Outlook, ...]:
-    """Return what happens if a node fails, for each node that is online or has resources."""
+    """Returns what happens if a node fails, for each node that is online or has resources."""
     board, statuses = _survey(status, facts)
     on_node: dict[str, list[str]] = {name: [] for name in board.nodes}
     for sid in sorted(statuses):
@@ -72,14 +72,14 @@ def outlooks(status: ManagerStatus, facts: Facts) -> tuple[Outlook, ...]:
 
 
 def outlook(status: ManagerStatus, facts: Facts, node: str) -> Outlook:
-    """Return what happens if a node fails now."""
+    """Returns what happens if a node fails now."""
     board, statuses = _survey(status, facts)
     own = sorted(sid for sid, each in statuses.items() if each.node == node)
     return _outlook(board, statuses, facts, node, own)
 
 
 def _survey(status: ManagerStatus, facts: Facts) -> tuple[Board, Mapping[str, Status]]:
-    """Return the placement board, and the status of each resource by id.
+    """Returns the placement board, and the status of each resource by id.
 
     Resources that are about to start count as started.
     """
@@ -112,7 +112,7 @@ def _outlook(
 
 
 def _lack(board: Board, sid: str) -> Shortage:
-    """Return why no other node can take a resource."""
+    """Returns why no other node can take a resource."""
     if not board.nodes:
         return Shortage(Cause.ALONE, "No other node is online and runs HA.")
     having = board.with_disks(sid)

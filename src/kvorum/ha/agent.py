@@ -80,7 +80,7 @@ class Agent:
 
 
 def leave(agent: Agent, why: Leaving, policy: Policy) -> Agent:
-    """Return the LRM's new state after it is told to exit, for a daemon restart or a node shutdown."""
+    """Returns the LRM's new state after it is told to exit, for a daemon restart or a node shutdown."""
     leaving = replace(agent, leaving=why, policy=policy)
     if agent.mode is Mode.MAINTENANCE:
         return leaving
@@ -91,14 +91,14 @@ def leave(agent: Agent, why: Leaving, policy: Policy) -> Agent:
 
 
 def with_mode(agent: Agent, status: ManagerStatus) -> Agent:
-    """Return the LRM's state with the mode that the manager's record asks for. This needs no lease."""
+    """Returns the LRM's state with the mode that the manager's record asks for. This needs no lease."""
     return replace(agent, mode=_mode(agent, status))
 
 
 def plan(
     agent: Agent, status: ManagerStatus, resources: Mapping[str, Resource], running: Collection[str]
 ) -> tuple[Agent, list[Job]]:
-    """Return the LRM's new state and the jobs to run now.
+    """Returns the LRM's new state and the jobs to run now.
 
     ``running`` contains the ids of the resources whose guests run on this node.
     """
@@ -125,7 +125,7 @@ def plan(
 
 
 def _next(agent: Agent, sid: str, status: Status, owner: str, runs: bool) -> Job | Result | None:
-    """Return the job that a resource needs now, or the result of its order if no job is needed.
+    """Returns the job that a resource needs now, or the result of its order if no job is needed.
 
     Returns ``None`` if there is nothing to do or report. ``owner`` is the node that has the guest's
     configuration, and ``runs`` is whether the guest runs on this node.
@@ -158,7 +158,7 @@ def _next(agent: Agent, sid: str, status: Status, owner: str, runs: bool) -> Job
 
 
 def finish(agent: Agent, job: Job, succeeded: bool, resources: Mapping[str, Resource]) -> Agent:
-    """Return the LRM's state with the result of a finished job.
+    """Returns the LRM's state with the result of a finished job.
 
     A failed start is retried on this node up to ``max_restart`` times before it is reported as failed.
     """
@@ -175,7 +175,7 @@ def finish(agent: Agent, job: Job, succeeded: bool, resources: Mapping[str, Reso
 
 
 def needs_lease(agent: Agent, status: ManagerStatus, running: Collection[str]) -> bool:
-    """Return whether the node needs a lease, because it runs resources or is about to run some.
+    """Returns whether the node needs a lease, because it runs resources or is about to run some.
 
     The watchdog resets only nodes that need a lease. No node needs one while its LRM is disarmed.
     """
@@ -188,7 +188,7 @@ def needs_lease(agent: Agent, status: ManagerStatus, running: Collection[str]) -
 
 
 def may_disarm(running: Collection[str], *, final: bool) -> bool:
-    """Return whether a node that needs no lease may disarm its watchdog.
+    """Returns whether a node that needs no lease may disarm its watchdog.
 
     The node learns from the manager's record that it needs no lease. ``final`` is whether the store has
     confirmed that record. A node with running guests must wait for the confirmation: if the record were
@@ -198,7 +198,7 @@ def may_disarm(running: Collection[str], *, final: bool) -> bool:
 
 
 def may_end(agent: Agent, status: ManagerStatus, running: Collection[str]) -> bool:
-    """Return whether an LRM that was told to exit has finished its work and may exit now."""
+    """Returns whether an LRM that was told to exit has finished its work and may exit now."""
     own = {sid: each for sid, each in status.resources.items() if each.node == agent.node}
     if agent.leaving is not Leaving.RESTART and any(sid in running for sid in status.resources):
         return False
@@ -220,7 +220,7 @@ def _mode(agent: Agent, status: ManagerStatus) -> Mode:
 
 
 def _guests_stay(agent: Agent, status: ManagerStatus) -> bool:
-    """Return whether an exiting LRM in maintenance mode should stop waiting for its guests to move away.
+    """Returns whether an exiting LRM in maintenance mode should stop waiting for its guests to move away.
 
     This is the case if only the daemon restarts, or if the node reboots during an administrator's maintenance
     and no other node can take the remaining guests. Returns ``False`` if no active guests remain.
@@ -232,7 +232,7 @@ def _guests_stay(agent: Agent, status: ManagerStatus) -> bool:
 
 
 def _has_no_target(status: Status) -> bool:
-    """Return whether the manager has found no other node for a resource whose node is in maintenance.
+    """Returns whether the manager has found no other node for a resource whose node is in maintenance.
 
     The manager sets ``maintenance_node`` and begins the move in the same round. So if that field is set, the
     resource is still ``started`` and no move has failed, the manager found no target.
@@ -242,5 +242,5 @@ def _has_no_target(status: Status) -> bool:
 
 
 def _counts_on(status: Status) -> bool:
-    """Return whether the manager still relies on the node's watchdog to stop this resource."""
+    """Returns whether the manager still relies on the node's watchdog to stop this resource."""
     return status.seen or status.state in IN_TRANSITION

@@ -21,12 +21,12 @@ class _Candidate(NamedTuple):
 
 
 def imbalance(loads: Collection[float]) -> float:
-    """Return the standard deviation of the nodes' loads, divided by their mean."""
+    """Returns the standard deviation of the nodes' loads, divided by their mean."""
     return _imbalance(len(loads), sum(loads), sum(load * load for load in loads))
 
 
 def _imbalance(count: int, total: float, squares: float) -> float:
-    """Return the imbalance of ``count`` loads with this sum and this sum of squares."""
+    """Returns the imbalance of ``count`` loads with this sum and this sum of squares."""
     if count < 2 or total <= 0:
         return 0.0
     mean = total / count
@@ -72,7 +72,7 @@ def _order(round: Round, best: _Candidate) -> None:
 
 
 def _bundle(round: Round, leader: str) -> list[str]:
-    """Return the ids of the started resources that must move together with ``leader``, including itself.
+    """Returns the ids of the started resources that must move together with ``leader``, including itself.
 
     The list is empty if they are on different nodes. It is also empty unless ``leader`` has the first of the
     sorted ids, so that each set is considered only once.
@@ -85,7 +85,7 @@ def _bundle(round: Round, leader: str) -> list[str]:
 
 
 def _candidates(round: Round, source: str, loads: dict[str, float]) -> list[_Candidate]:
-    """Return the allowed moves away from node ``source``, each with the imbalance that it would leave."""
+    """Returns the allowed moves away from node ``source``, each with the imbalance that it would leave."""
     board, found = round.board, []
     total, squares = sum(loads.values()), sum(load * load for load in loads.values())
     mean = total / len(loads)

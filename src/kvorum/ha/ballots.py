@@ -22,7 +22,7 @@ class Ballot(NamedTuple):
 
     @property
     def needed(self) -> int:
-        """Return how many votes are a majority."""
+        """Returns how many votes are a majority."""
         return (sum(self.votes.values()) + self.device_votes) // 2 + 1
 
 
@@ -62,7 +62,7 @@ class Ballots:
             self.kept = self.kept[1:]
 
     def majority(self, nodes: Collection[str], *, device: bool = False) -> bool:
-        """Return whether ``nodes`` have a majority of the votes under every ballot in use.
+        """Returns whether ``nodes`` have a majority of the votes under every ballot in use.
 
         ``device`` adds the quorum device's vote.
         """

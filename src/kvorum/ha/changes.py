@@ -36,7 +36,7 @@ class Draft:
     groups: HaFile
 
     def constraints(self, nodes: tuple[str, ...]) -> Constraints:
-        """Return the combined constraints of rules and groups. ``nodes`` lists all nodes of the cluster."""
+        """Returns the combined constraints of rules and groups. ``nodes`` lists all nodes of the cluster."""
         return compile_rules([*config.rules(self.rules).entries.values(), *self.of_groups()], nodes)
 
     def of_groups(self) -> list[NodeAffinity]:
@@ -48,18 +48,18 @@ class Draft:
 
 
 def read(store: Store) -> Draft:
-    """Return the HA files as they are now."""
+    """Returns the HA files as they are now."""
     return Draft(*(read_file(store, path) for path in (RESOURCES, RULES, GROUPS)))
 
 
 def read_file(store: Store, path: str) -> HaFile:
-    """Return one of the HA files as it is now."""
+    """Returns one of the HA files as it is now."""
     file = store.read(path)
     return HaFile.parse(path, file.text if file is not None else "")
 
 
 def read_status(store: Store) -> ManagerStatus:
-    """Return the manager's record. Raises ``KvorumError`` if it can't be read."""
+    """Returns the manager's record. Raises ``KvorumError`` if it can't be read."""
     return parse_record(store.read(status_file.FILE))
 
 
@@ -108,7 +108,7 @@ def forget(files: Draft, sid: str, *, purge: bool = True) -> None:
 
 
 def arming(store: Store) -> bool:
-    """Return whether an order to arm HA is waiting for the manager."""
+    """Returns whether an order to arm HA is waiting for the manager."""
     file = store.read(COMMANDS)
     return file is not None and render_order(ArmOrder(None)) in file.text.splitlines()
 

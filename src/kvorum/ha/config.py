@@ -56,18 +56,18 @@ class HaFile:
         return cls(path, SectionFile.parse(text, types, {key for keys in types.values() for key in keys}))
 
     def render(self) -> str:
-        """Return the file's text. Unchanged parts stay exactly as they were read."""
+        """Returns the file's text. Unchanged parts stay exactly as they were read."""
         return self.file.render()
 
     def find(self, name: str) -> Section:
-        """Return the section of a resource (``vm:100``), rule or group. Raises ``KvorumError``."""
+        """Returns the section of a resource (``vm:100``), rule or group. Raises ``KvorumError``."""
         for section in self.file.sections:
             if self._name(section) == name:
                 return section
         raise KvorumError(f"no such entry '{name}' in {self.path}")
 
     def added(self, type: str, id: str, options: Mapping[str, str]) -> HaFile:
-        """Return the file with a new section. Raises ``KvorumError`` for a wrong value or a name in use."""
+        """Returns the file with a new section. Raises ``KvorumError`` for a wrong value or a name in use."""
         file = self.file.with_section(type, id, options)
         new = file.sections[-1]
         if any(self._name(section) == self._name(new) for section in self.file.sections):
@@ -75,13 +75,16 @@ class HaFile:
         return self._checked(file, new, options)
 
     def changed(self, name: str, settings: Mapping[str, str], delete: Collection[str] = ()) -> HaFile:
-        """Return the file with options of one section set or deleted. Raises ``KvorumError``."""
+        """Returns the file with options of one section set or deleted. Raises ``KvorumError``."""
         old = self.find(name)
         new = old.changed(settings, delete)
         return self._checked(self.file.replaced(old, new), new, settings)
 
     def removed(self, name: str) -> HaFile:
-        """Return the file with all sections of this name removed. Raises ``KvorumError`` if there is none."""
+        """Returns the file with all sections of this name removed.
+
+        Raises ``KvorumError`` if there is none.
+        """
         self.find(name)
         file = self.file
         for section in self.file.sections:
@@ -111,32 +114,32 @@ class Found(Generic[T]):
 
 
 def resources(file: HaFile) -> Found[Resource]:
-    """Return the resources in ha/resources.cfg."""
+    """Returns the resources in ha/resources.cfg."""
     return _read(file, _resource)
 
 
 def rules(file: HaFile) -> Found[Rule]:
-    """Return the rules of ha/rules.cfg that are not disabled."""
+    """Returns the rules of ha/rules.cfg that are not disabled."""
     return _read(file, _rule)
 
 
 def groups(file: HaFile) -> Found[Group]:
-    """Return the groups of ha/groups.cfg."""
+    """Returns the groups of ha/groups.cfg."""
     return _read(file, _group)
 
 
 def fence_devices(file: HaFile) -> Found[FenceDevice]:
-    """Return the devices of ha/fence.cfg that switch nodes off."""
+    """Returns the devices of ha/fence.cfg that switch nodes off."""
     return _read(file, _fence_device)
 
 
 def problems(path: str, text: str) -> tuple[Problem, ...]:
-    """Return the mistakes in the text of one of the files."""
+    """Returns the mistakes in the text of one of the files."""
     return _read(HaFile.parse(path, text), _READERS[path]).problems
 
 
 def members(section: Section) -> list[str]:
-    """Return the resources of a rule. A bare number means a VM."""
+    """Returns the resources of a rule. A bare number means a VM."""
     return [f"vm:{word}" if word.isdigit() else word for word in _words(section, "resources")]
 
 
@@ -163,7 +166,7 @@ class _Complaints:
                 self.say(key, f"it is unknown and ignored; known: {', '.join(known)}")
 
     def flag(self, key: str, default: bool) -> bool:
-        """Return a boolean option."""
+        """Returns a boolean option."""
         text = self._section.options.get(key)
         try:
             return default if text is None else property_string.boolean(text)
@@ -172,7 +175,7 @@ class _Complaints:
             return default
 
     def number(self, key: str, default: int) -> int:
-        """Return a whole number of 0 or more."""
+        """Returns a whole number of 0 or more."""
         text = self._section.options.get(key)
         if text is None or (text.isascii() and text.isdigit()):
             return default if text is None else int(text)
@@ -198,7 +201,7 @@ class _Complaints:
         return found
 
     def sids(self) -> frozenset[str]:
-        """Return the resources of a rule. A bare number means a VM."""
+        """Returns the resources of a rule. A bare number means a VM."""
         self.names("resources")
         return frozenset(members(self._section))
 

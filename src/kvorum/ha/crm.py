@@ -81,7 +81,7 @@ def see(
     results: Mapping[str, Result] | None = None,
     powered_off: int = 0,
 ) -> Node:
-    """Return what the CRM knows about a node.
+    """Returns what the CRM knows about a node.
 
     If ``members`` need the quorum device's vote for a majority, ``vote_since`` is the time since which no
     other node can rely on that vote. ``mode`` and ``results`` come from the last report of the node's LRM. If
@@ -104,7 +104,7 @@ def see(
 
 
 def write(decisions: Decisions, nodes: Mapping[str, Node], shown: Shown, judge: Judge) -> Transaction:
-    """Return the transaction that writes a round's decisions, or ``EMPTY`` if there is nothing to write."""
+    """Returns the transaction that writes a round's decisions, or ``EMPTY`` if there is nothing to write."""
     records, before = shown.records, shown.status.resources
     lives = {name: judge.life(name) for name in decisions.fence if name not in records}
     heard = {name for name in records if name not in nodes or nodes[name].member or not nodes[name].silent}

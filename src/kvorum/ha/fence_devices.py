@@ -32,7 +32,7 @@ class FenceDevice:
 
 
 def checked_agent(name: str) -> str:
-    """Return ``name`` if it is a valid name for a fence agent. Raises ``ValueError`` otherwise."""
+    """Returns ``name`` if it is a valid name for a fence agent. Raises ``ValueError`` otherwise."""
     if not AGENT_NAME.fullmatch(name):
         raise ValueError(f"'{name}' is not a fence agent; write for example fence_ipmilan")
     return name
@@ -57,7 +57,7 @@ def parse_options(text: str) -> dict[str, str]:
 
 
 def levels(devices: Iterable[FenceDevice], node: str) -> list[list[FenceDevice]]:
-    """Return a node's fence devices as one list per level, starting with the lowest level."""
+    """Returns a node's fence devices as one list per level, starting with the lowest level."""
     found: dict[int, list[FenceDevice]] = {}
     for device in devices:
         if device.node == node:
@@ -66,7 +66,7 @@ def levels(devices: Iterable[FenceDevice], node: str) -> list[list[FenceDevice]]
 
 
 def told(device: FenceDevice, action: str, secret: str) -> str:
-    """Return the text for the fence agent's standard input.
+    """Returns the text for the fence agent's standard input.
 
     ``secret`` contains additional options that are stored separately, such as the line ``password=…``.
     """

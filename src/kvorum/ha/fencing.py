@@ -37,21 +37,21 @@ class Judge:
             self._latest[beat.node] = (now, beat)
 
     def life(self, node: str) -> Incarnation | None:
-        """Return the newest incarnation of ``node`` that any node has heard."""
+        """Returns the newest incarnation of ``node`` that any node has heard."""
         known = self._latest.get(node)
         lives = [known[1].life] if known else []
         lives += [beat.echoes[node][0] for _, beat in self._latest.values() if node in beat.echoes]
         return max(lives, default=None)
 
     def age(self, node: str, now: float) -> float:
-        """Return how many seconds ago any node last heard ``node``, as far as is known."""
+        """Returns how many seconds ago any node last heard ``node``, as far as is known."""
         ages = [
             beat.reports[node].heard + now - at for at, beat in self._latest.values() if node in beat.reports
         ]
         return min(ages, default=0.0)
 
     def restarted(self, node: str, record: int, members: Collection[str]) -> bool:
-        """Return whether the node has restarted since it last had a lease.
+        """Returns whether the node has restarted since it last had a lease.
 
         A lease needs the echoes of a majority, and any two majorities share a node. So if the node's current
         boot number is higher than every boot number that a majority of members echoes, the node has had no
@@ -73,7 +73,7 @@ class Judge:
         return heard[1].life.boot > max(echoing.values())
 
     def silent(self, node: str, members: Collection[str], now: float) -> bool:
-        """Return whether ``node`` counts as lost, according to the reports of a majority.
+        """Returns whether ``node`` counts as lost, according to the reports of a majority.
 
         For ``timing.silence`` seconds, each reporting member must have received either no heartbeat from the
         node, or only heartbeats saying that it runs no resource. The second case is enough because a node
@@ -88,14 +88,14 @@ class Judge:
     def fenced(
         self, node: str, record: int, members: Collection[str], now: float, *, vote_since: float | None = None
     ) -> bool:
-        """Return whether the node's lease has ended and its watchdog has fired (``seconds_left``)."""
+        """Returns whether the node's lease has ended and its watchdog has fired (``seconds_left``)."""
         left = self.seconds_left(node, record, members, now, vote_since=vote_since)
         return left is not None and left < 0
 
     def seconds_left(
         self, node: str, record: int, members: Collection[str], now: float, *, vote_since: float | None = None
     ) -> float | None:
-        """Return the seconds until the node's lease has ended and its watchdog has fired.
+        """Returns the seconds until the node's lease has ended and its watchdog has fired.
 
         Returns ``None`` if too few members report on the node. ``record`` is the version of the node's
         fencing record. ``vote_since`` is the time since which no node outside ``members`` can rely on the
@@ -130,5 +130,5 @@ class Judge:
 
 
 def _left(report: Report, usual: float) -> float:
-    """Return the seconds until the lost node is certain to be reset, according to one member's report."""
+    """Returns the seconds until the lost node is certain to be reset, according to one member's report."""
     return usual - report.confirmed if report.certain is None else report.certain

@@ -134,11 +134,11 @@ class Echoes:
                 del self._records[node]
 
     def confirms(self, node: str) -> bool:
-        """Return whether this node echoes new heartbeats of ``node``. A fencing record prevents that."""
+        """Returns whether this node echoes new heartbeats of ``node``. A fencing record prevents that."""
         return node not in self._records
 
     def reports(self, now: float) -> dict[str, Report]:
-        """Return this node's report about each other node, by name, for the next heartbeat."""
+        """Returns this node's report about each other node, by name, for the next heartbeat."""
         return {
             node: Report(
                 now - heard,

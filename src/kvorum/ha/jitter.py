@@ -35,7 +35,9 @@ class Jitter:
             self._worst.append((minute, delay))
 
     def obstacle(self) -> str:
-        """Return why short timeouts could reset this node needlessly, or an empty string if they are safe."""
+        """Returns why short timeouts could reset this node needlessly, or an empty string if they
+        are safe.
+        """
         if len(self._worst) < 3:
             return "Its heartbeats were measured for less than two minutes."
         worst = max(delay for _, delay in self._worst)

@@ -99,16 +99,16 @@ class Lease:
             self._extend()
 
     def holds(self, now: float) -> bool:
-        """Return whether the node may run resources."""
+        """Returns whether the node may run resources."""
         return now < self.until
 
     def unconfirmed(self, now: float) -> float:
-        """Return the age in seconds of the newest heartbeat that a majority has confirmed."""
+        """Returns the age in seconds of the newest heartbeat that a majority has confirmed."""
         sent = (sent for number, sent, _, _ in reversed(self._sent) if self._confirmed(number))
         return now - next(sent, -math.inf)
 
     def _confirming(self, number: int) -> list[str]:
-        """Return the nodes that have confirmed a heartbeat."""
+        """Returns the nodes that have confirmed a heartbeat."""
         return [self._node, *(node for node, echoed in self._echoes.items() if echoed >= number)]
 
     def _confirmed(self, number: int) -> bool:

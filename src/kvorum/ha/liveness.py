@@ -88,7 +88,7 @@ class Liveness:
         self._echoes.see_nodes(self._others(), now)
 
     def beat(self, now: float, *, idle: bool, timing: Timing | None = None) -> Beat:
-        """Return the next heartbeat, which the caller must send right away.
+        """Returns the next heartbeat, which the caller must send right away.
 
         ``idle`` is whether no resource runs on this node. ``timing`` overrides the default timeouts.
         """
@@ -125,7 +125,7 @@ class Liveness:
         self._echoes.show(records)
 
     def confirms(self, node: str) -> bool:
-        """Return whether this node confirms the heartbeats of another one."""
+        """Returns whether this node confirms the heartbeats of another one."""
         return self._echoes.confirms(node)
 
     @property
@@ -150,7 +150,7 @@ class Liveness:
         self.lease.confirm_by_device(question.beat)
 
     def may_act(self, now: float, version: int) -> bool:
-        """Return whether the LRM may act on what it has read from the store at ``version``.
+        """Returns whether the LRM may act on what it has read from the store at ``version``.
 
         The lease must hold, and the store must have acknowledged that version, so that it can't be rolled
         back. Otherwise, ``question`` asks for an empty transaction if one is needed.
@@ -161,5 +161,5 @@ class Liveness:
         return self.lease.holds(now) and self._proven_gaps == self._gaps
 
     def silent(self, node: str, members: Collection[str], now: float) -> bool:
-        """Return whether a node is not a member and is silent (``Judge.silent``)."""
+        """Returns whether a node is not a member and is silent (``Judge.silent``)."""
         return node not in members and self.judge.silent(node, members, now)

@@ -29,7 +29,7 @@ SHUTDOWN_S = 180
 
 
 def looked_after(resource: Resource, record: ManagerStatus) -> bool:
-    """Return whether only HA may start, stop and move a guest, provided that the HA daemons run."""
+    """Returns whether only HA may start, stop and move a guest, provided that the HA daemons run."""
     by_hand = record.disarm is not None and not record.disarm.freeze
     return resource.request is not Request.IGNORED and not by_hand
 
@@ -147,7 +147,7 @@ class GuestStates:
         self._made = Memo(_states)
 
     def all(self) -> Mapping[int, str]:
-        """Return the states of the VMs that HA manages, by their ids."""
+        """Returns the states of the VMs that HA manages, by their ids."""
         return self._made.of((self._store.read(RESOURCES), self._store.read(status_file.FILE)))
 
 

@@ -26,7 +26,7 @@ IN_TRANSITION = frozenset({State.FENCE, State.RECOVERY, State.MIGRATE, State.REL
 
 
 def decide(status: ManagerStatus, facts: Facts) -> Decisions:
-    """Return all decisions of one round."""
+    """Returns all decisions of one round."""
     round = Round(status, facts)
     _see_nodes(round)
     if round.disarm is None:
@@ -51,7 +51,7 @@ def decide(status: ManagerStatus, facts: Facts) -> Decisions:
 
 
 def survey(status: ManagerStatus, facts: Facts) -> tuple[Board, Mapping[str, Status]]:
-    """Return the placement board of the online nodes and each resource's status, as at a round's start."""
+    """Returns the placement board of the online nodes and each resource's status, as at a round's start."""
     round = Round(status, facts)
     _see_nodes(round)
     _see_resources(round)
@@ -60,7 +60,7 @@ def survey(status: ManagerStatus, facts: Facts) -> tuple[Board, Mapping[str, Sta
 
 
 def _affected(round: Round, sids: Collection[str]) -> list[str]:
-    """Return the resources to check in the next pass: the changed ones, and those tied to them by rules."""
+    """Returns the resources to check in the next pass: the changed ones, and those tied to them by rules."""
     rules, found = round.facts.constraints, set(round.changed)
     for sid in round.changed:
         found |= rules.together.get(sid, set()) | rules.apart.get(sid, set())
@@ -68,7 +68,7 @@ def _affected(round: Round, sids: Collection[str]) -> list[str]:
 
 
 def owners(status: ManagerStatus) -> frozenset[str]:
-    """Return the nodes that have an active resource: one that is not stopped, frozen or in ``error``."""
+    """Returns the nodes that have an active resource: one that is not stopped, frozen or in ``error``."""
     idle = (State.STOPPED, State.ERROR, State.FREEZE)
     return frozenset(each.node for each in status.resources.values() if each.state not in idle)
 
@@ -220,7 +220,7 @@ def _kept_apart(round: Round, sid: str) -> list[str]:
 
 
 def _comes_to(round: Round, sid: str) -> str:
-    """Return a resource's node, or its target if it is moving. Empty if it is stopped or not started yet."""
+    """Returns a resource's node, or its target if it is moving. Empty if it is stopped or not started yet."""
     status = round.statuses[sid]
     if status.state in (State.STOPPED, State.REQUEST_START):
         return ""

@@ -14,12 +14,12 @@ from typing import NamedTuple
 
 
 def sid_of(vmid: int) -> str:
-    """Return a VM's HA resource id, such as ``vm:100``."""
+    """Returns a VM's HA resource id, such as ``vm:100``."""
     return f"vm:{vmid}"
 
 
 def vmid_of(sid: str) -> int:
-    """Return a resource's VM id."""
+    """Returns a resource's VM id."""
     return int(sid.partition(":")[2])
 
 

@@ -24,13 +24,13 @@ class Affected:
 
     @property
     def refusal(self) -> str:
-        """Return why the move is impossible."""
+        """Returns why the move is impossible."""
         others = ", ".join(self.blocking)
         return f"{self.sid} can't move to {self.target}: a rule keeps it apart from {others}, which is there."
 
 
 def company(sid: str, target: str, rules: Constraints, record: ManagerStatus) -> Affected:
-    """Return which resources block a move of ``sid`` to ``target``, and which must move along."""
+    """Returns which resources block a move of ``sid`` to ``target``, and which must move along."""
     statuses = record.resources
     there = [
         other

@@ -71,7 +71,7 @@ def parse_order(line: str) -> Order:
 
 
 def render_order(order: Order) -> str:
-    """Return the order's line, without a newline."""
+    """Returns the order's line, without a newline."""
     match order:
         case ResourceOrder(sid, Move(state, target)):
             return f"{state} {sid} {target}"

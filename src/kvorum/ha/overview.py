@@ -51,7 +51,7 @@ class Facts:
 
 
 def overview(facts: Facts) -> list[Row]:
-    """Return all status rows. A cluster without HA resources and daemons has only the quorum row."""
+    """Returns all status rows. A cluster without HA resources and daemons has only the quorum row."""
     quorum: Row = {
         "id": "quorum",
         "type": "quorum",
@@ -112,7 +112,7 @@ def _lrm(node: str, facts: Facts) -> Row:
 
 
 def _without_lrm(node: str, facts: Facts) -> str:
-    """Return the warning for an online node whose LRM is not running, with the command that starts it."""
+    """Returns the warning for an online node whose LRM is not running, with the command that starts it."""
     waiting = [sid for sid, each in facts.resources.items() if each.node == node and _acts(each)]
     what = (
         f"{', '.join(sorted(waiting, key=_order))} waits there"
@@ -173,7 +173,7 @@ def _add_wait(row: Row, sid: str, status: Status, facts: Facts) -> None:
 
 
 def shown_state(resource: Resource | None, status: Status | None) -> str:
-    """Return a resource's state in one word, from its requested state and the manager's record."""
+    """Returns a resource's state in one word, from its requested state and the manager's record."""
     if resource is None:
         return "deleting"
     if resource.request is Request.IGNORED:

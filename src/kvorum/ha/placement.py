@@ -119,7 +119,7 @@ class Board:
         self._needs: dict[str, Usage] = {}
 
     def without(self, node: str) -> Board:
-        """Return a copy of the board without ``node``, as if that node had failed."""
+        """Returns a copy of the board without ``node``, as if that node had failed."""
         other = copy.copy(self)
         other.nodes = {name: each for name, each in self.nodes.items() if name != node}
         other._everywhere, other._ranks = (frozenset(other.nodes),), {}
@@ -148,7 +148,7 @@ class Board:
         self._places[sid], self._needs[sid] = places, need
 
     def need(self, sid: str, *, running: bool) -> Usage:
-        """Return the CPUs and memory to count for a resource.
+        """Returns the CPUs and memory to count for a resource.
 
         This is the measured usage if the guest runs and the scheduler uses measurements, and otherwise the
         configured size.
@@ -161,15 +161,15 @@ class Board:
         return resource.size
 
     def used(self, node: str) -> Usage:
-        """Return the total usage of all guests on a node."""
+        """Returns the total usage of all guests on a node."""
         return Usage(self._cpus[node], self._memory[node])
 
     def free_memory(self, node: str) -> float:
-        """Return the free memory of a node in bytes."""
+        """Returns the free memory of a node in bytes."""
         return max(self._limits[node] - self._memory[node], 0.0)
 
     def with_disks(self, sid: str) -> frozenset[str] | None:
-        """Return the nodes that have the resource's disks or a complete replica of them.
+        """Returns the nodes that have the resource's disks or a complete replica of them.
 
         Returns ``None`` if every node can access the disks.
         """
@@ -179,7 +179,7 @@ class Board:
         return frozenset({*resource.copies, resource.node, *self._places.get(sid, ())})
 
     def fits(self, sid: str, node: str) -> bool:
-        """Return whether ``node`` has enough memory for the resource and all that must run with it."""
+        """Returns whether ``node`` has enough memory for the resource and all that must run with it."""
         needed = self._memory[node]
         for each in self._rules.together.get(sid) or (sid,):
             if each in self._resources and node not in self._places.get(each, ()):
@@ -187,7 +187,7 @@ class Board:
         return needed <= self._limits[node]
 
     def ranks(self, sid: str) -> tuple[frozenset[str], ...]:
-        """Return the allowed nodes of the resource, grouped by priority, the highest first.
+        """Returns the allowed nodes of the resource, grouped by priority, the highest first.
 
         A node must be allowed by the resource's node rule, and must have the resource's disks or a replica.
         """
@@ -223,26 +223,28 @@ class Board:
         return found
 
     def _partner_stays(self, sid: str, node: str) -> bool:
-        """Return whether ``node`` has a resource that must run with ``sid`` and has failback disabled."""
+        """Returns whether ``node`` has a resource that must run with ``sid`` and has failback disabled."""
         partners = self._rules.together.get(sid, _NO_NODES) & self._resources.keys() - {sid}
         staying = [each for each in partners if not self._resources[each].failback]
         return any(self._places.get(each, ("",))[-1:] == (node,) for each in staying)
 
     def taboo(self, sid: str) -> frozenset[str]:
-        """Return the nodes that ``sid`` must avoid, because a rule keeps it apart from a resource there."""
+        """Returns the nodes that ``sid`` must avoid, because a rule keeps it apart from a resource there."""
         others = self._rules.apart.get(sid)
         if not others:
             return _NO_NODES
         return frozenset(node for other in others for node in self._places.get(other, ()))
 
     def _clears(self, sid: str, node: str) -> bool:
-        """Return whether every resource on ``node`` that must not run with ``sid`` is leaving or stopping."""
+        """Returns whether every resource on ``node`` that must not run with ``sid`` is leaving or
+        stopping.
+        """
         others = self._rules.apart.get(sid, _NO_NODES) & self._resources.keys()
         staying = [each for each in others if self._resources[each].request is Request.STARTED]
         return all(self._places.get(each, ("",))[-1:] != (node,) for each in staying)
 
     def recover(self, sid: str, status: Status) -> str | None:
-        """Return the new node for a resource whose node is lost, or ``None`` if no node may have it.
+        """Returns the new node for a resource whose node is lost, or ``None`` if no node may have it.
 
         If the disks are local, the first choice is the resource's own node, which may have returned. The next
         choice is the node with the newest restore point.
@@ -260,7 +262,7 @@ class Board:
     def choose(
         self, sid: str, status: Status, prefer: Prefer, among: frozenset[str] | None = None
     ) -> str | None:
-        """Return the node where the resource should be, or ``None`` if no node may have it.
+        """Returns the node where the resource should be, or ``None`` if no node may have it.
 
         ``among`` limits the choice to these nodes.
         """
@@ -303,7 +305,7 @@ class Board:
         together: Counter[str],
         taboo: frozenset[str],
     ) -> set[str]:
-        """Return the most preferred nodes with enough free memory.
+        """Returns the most preferred nodes with enough free memory.
 
         Two kinds of nodes always count as having enough: the resource's current node, and the nodes of
         resources that must run together with it.
@@ -322,11 +324,11 @@ class Board:
         return set()
 
     def _lacking(self, node: str) -> float:
-        """Return by how many bytes a node's memory is overcommitted (negative if memory is free)."""
+        """Returns by how many bytes a node's memory is overcommitted (negative if memory is free)."""
         return self._memory[node] - self._limits[node]
 
     def _score(self, sid: str) -> Callable[[str], float]:
-        """Return a function that scores a node by its load after adding the resource. Lowest is best."""
+        """Returns a function that scores a node by its load after adding the resource. Lowest is best."""
         if not self.scheduler.by_load:
             return self._counts.__getitem__
         cpus, memory = self.need(sid, running=False)
@@ -348,13 +350,13 @@ def _places(status: Status | None) -> tuple[str, ...]:
 
 
 def weigh(load: Usage, capacity: Usage) -> float:
-    """Return the load of a node as one number. 1 means that it is fully used."""
+    """Returns the load of a node as one number. 1 means that it is fully used."""
     per_cpu, per_byte = _per_unit(capacity)
     return load.cpus * per_cpu + load.memory * per_byte
 
 
 def _per_unit(capacity: Usage) -> tuple[float, float]:
-    """Return how much one used CPU and one used byte of memory add to a node's load, as a pair."""
+    """Returns how much one used CPU and one used byte of memory add to a node's load, as a pair."""
     whole = 1 + MEMORY_WEIGHT
     return (
         1 / capacity.cpus / whole if capacity.cpus else 0.0,

@@ -28,7 +28,7 @@ class Power:
         self._under_way: dict[str, int] = {}
 
     def due(self, records: Mapping[str, Record], lost: Collection[str]) -> dict[str, int]:
-        """Return the nodes to switch off now, each with the version of its fencing record.
+        """Returns the nodes to switch off now, each with the version of its fencing record.
 
         ``lost`` contains the nodes that are being fenced. Later calls skip the nodes in the result until
         ``ended`` is called for them.
@@ -50,7 +50,7 @@ class Power:
             self.off[node] = version
 
     def to_switch_on(self, lost: Collection[str]) -> list[str]:
-        """Return the switched-off nodes whose guests have been taken over. Each is returned only once."""
+        """Returns the switched-off nodes whose guests have been taken over. Each is returned only once."""
         found = [node for node in self.off if node not in lost]
         for node in found:
             del self.off[node]

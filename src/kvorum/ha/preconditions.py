@@ -35,14 +35,14 @@ class Volume:
 
 
 def targets(sid: str, home: str, constraints: Constraints, nodes: Collection[str]) -> list[str]:
-    """Return the nodes besides ``home`` that rules and groups allow for a resource."""
+    """Returns the nodes besides ``home`` that rules and groups allow for a resource."""
     rule = constraints.nodes.get(sid)
     allowed = rule.nodes if rule is not None and rule.strict else nodes
     return sorted(node for node in nodes if node in allowed and node != home)
 
 
 def obstacles(sid: str, volumes: Iterable[Volume], home: str, targets: Sequence[str]) -> list[str]:
-    """Return a sentence for each reason why the guest can't start on one of the targets."""
+    """Returns a sentence for each reason why the guest can't start on one of the targets."""
     if not targets:
         return []
     vmid, found = sid.partition(":")[2], []
@@ -80,7 +80,7 @@ def obstacles(sid: str, volumes: Iterable[Volume], home: str, targets: Sequence[
 
 
 def contradictions(sid: str, constraints: Constraints, members: Mapping[str, Collection[str]]) -> list[str]:
-    """Return a sentence for each rule that names ``sid`` but is ignored because of a conflict.
+    """Returns a sentence for each rule that names ``sid`` but is ignored because of a conflict.
 
     ``members`` maps each rule's id to its resources.
     """

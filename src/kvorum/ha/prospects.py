@@ -56,7 +56,7 @@ class Prospects:
         return self._kept[1]
 
     def lacks(self) -> dict[str, Shortage]:
-        """Return the resources that could not fail over to another node, each with the reason.
+        """Returns the resources that could not fail over to another node, each with the reason.
 
         The result is empty if HA runs on no node.
         """
@@ -69,7 +69,7 @@ class Prospects:
         }
 
     def situation(self) -> Situation:
-        """Return the cluster-wide state of HA that ``node_loss`` needs."""
+        """Returns the cluster-wide state of HA that ``node_loss`` needs."""
         status: ManagerStatus = read_status(self._store)
         resources: dict[str, Resource] = self._guests.resources()
         daemons = reports.daemons_run(self._store)
@@ -77,12 +77,12 @@ class Prospects:
         return Situation(resources, status.resources, policy, daemons=daemons, disarmed=disarmed)
 
     def running(self) -> dict[str, list[int]]:
-        """Return a mapping from each node to the ids of its running VMs."""
+        """Returns a mapping from each node to the ids of its running VMs."""
         told = read_records(self._store)
         return {node: [one.vmid for one in some if one.status == "running"] for node, some in told.items()}
 
     def _nodes(self) -> dict[str, Node]:
-        """Return the nodes as a round of decisions would see them. A node without an LRM gets no guests."""
+        """Returns the nodes as a round of decisions would see them. A node without an LRM gets no guests."""
         said, nodes = reports.lrm_reports(self._store), {}
         for member in self._store.membership.members:
             node, report = Node(member.name, member=False), said.get(member.name)

@@ -75,27 +75,27 @@ _Report = TypeVar("_Report", CrmReport, LrmReport)
 
 
 def most_waiting(waiting: Mapping[str, Wait]) -> Mapping[str, Wait]:
-    """Return the first ``MOST_WAITING`` entries, which fit into a report."""
+    """Returns the first ``MOST_WAITING`` entries, which fit into a report."""
     return dict(itertools.islice(waiting.items(), MOST_WAITING))
 
 
 def encode(report: CrmReport | LrmReport) -> bytes:
-    """Return a report in the form in which it is published."""
+    """Returns a report in the form in which it is published."""
     return msgspec.json.encode(report)
 
 
 def crm_reports(store: Store) -> dict[str, CrmReport]:
-    """Return the reports of all running CRMs, by node."""
+    """Returns the reports of all running CRMs, by node."""
     return _reports(store, CRM, CrmReport)
 
 
 def lrm_reports(store: Store) -> dict[str, LrmReport]:
-    """Return the reports of all running LRMs, by node."""
+    """Returns the reports of all running LRMs, by node."""
     return _reports(store, LRM, LrmReport)
 
 
 def daemons_run(store: Store) -> bool:
-    """Return whether any HA daemon runs in the cluster. Without one, HA does nothing."""
+    """Returns whether any HA daemon runs in the cluster. Without one, HA does nothing."""
     return bool(store.published(CRM) or store.published(LRM))
 
 

@@ -140,26 +140,26 @@ class Round:
         self.events.append(Event(kind, facts))
 
     def online(self, node: str) -> bool:
-        """Return whether a node may get resources."""
+        """Returns whether a node may get resources."""
         return self.nodes.get(node) is NodeState.ONLINE
 
     def lost(self, node: str) -> bool:
-        """Return whether a node has been silent for so long that its guests must be recovered."""
+        """Returns whether a node has been silent for so long that its guests must be recovered."""
         found = self.facts.nodes.get(node)
         return found is None or found.silent
 
     def fenced(self, node: str) -> bool:
-        """Return whether all guests that HA protected on the node have certainly stopped."""
+        """Returns whether all guests that HA protected on the node have certainly stopped."""
         found = self.facts.nodes.get(node)
         return found is None or found.fenced or found.off or node in self.confirmed_off
 
     def off(self, node: str) -> bool:
-        """Return whether all guests on the node have certainly stopped, including unprotected ones."""
+        """Returns whether all guests on the node have certainly stopped, including unprotected ones."""
         found = self.facts.nodes.get(node)
         return found is None or found.off or node in self.confirmed_off
 
     def returns(self, node: str) -> bool:
-        """Return whether a node is a member again and may run resources from the next round on."""
+        """Returns whether a node is a member again and may run resources from the next round on."""
         found = self.facts.nodes.get(node)
         if found is None or not found.member:
             return False
@@ -167,13 +167,13 @@ class Round:
         return not shuts_down and self.nodes.get(node) not in (NodeState.ONLINE, NodeState.MAINTENANCE)
 
     def up_in_maintenance(self, node: str) -> bool:
-        """Return whether a node is a member that an administrator has put into maintenance."""
+        """Returns whether a node is a member that an administrator has put into maintenance."""
         found = self.facts.nodes.get(node)
         member = found is not None and found.member
         return member and node in self.maintenance and self.nodes.get(node) is NodeState.MAINTENANCE
 
     def result(self, status: Status) -> Result | None:
-        """Return the LRM's result for a resource's current order, or ``None`` if none was reported yet."""
+        """Returns the LRM's result for a resource's current order, or ``None`` if none was reported yet."""
         node = self.facts.nodes.get(status.node)
         return node.results.get(status.uid) if node else None
 
@@ -235,7 +235,7 @@ class Round:
         self.changed.add(sid)
 
     def decisions(self) -> Decisions:
-        """Return all decisions of the round."""
+        """Returns all decisions of the round."""
         status = ManagerStatus(
             self.statuses,
             self.nodes,

@@ -67,12 +67,12 @@ class Group:
 
 
 def group_rule(group: str) -> str:
-    """Return the name of the node rule that corresponds to a group."""
+    """Returns the name of the node rule that corresponds to a group."""
     return f"ha-group-{group}"
 
 
 def group_rules(groups: Iterable[Group], resources: Iterable[Resource]) -> list[NodeAffinity]:
-    """Return the node rules that correspond to the groups."""
+    """Returns the node rules that correspond to the groups."""
     members = defaultdict[str, set[str]](set)
     for resource in resources:
         members[resource.group].add(resource.sid)
@@ -84,13 +84,13 @@ def group_rules(groups: Iterable[Group], resources: Iterable[Resource]) -> list[
 
 
 def obey_group(resource: Resource, groups: Mapping[str, Group]) -> Resource:
-    """Return the resource, with failback disabled if its group has ``nofailback``."""
+    """Returns the resource, with failback disabled if its group has ``nofailback``."""
     group = groups.get(resource.group)
     return resource if group is None or group.failback else replace(resource, failback=False)
 
 
 def compile_rules(rules: Collection[Rule], nodes: Collection[str]) -> Constraints:
-    """Return the combined constraints of the rules. ``nodes`` lists all nodes of the cluster."""
+    """Returns the combined constraints of the rules. ``nodes`` lists all nodes of the cluster."""
     conflicts = _conflicts(rules, nodes)
     left = [rule for rule in rules if rule.id not in conflicts]
     pairs = [rule for rule in left if isinstance(rule, ResourceAffinity)]
@@ -131,7 +131,7 @@ def _joined(sets: Iterable[frozenset[str]]) -> list[frozenset[str]]:
 
 
 def _conflicts(rules: Collection[Rule], nodes: Collection[str]) -> dict[str, str]:
-    """Return the contradictory rules, each with the reason."""
+    """Returns the contradictory rules, each with the reason."""
     found: dict[str, str] = {}
     node_rules = [rule for rule in rules if isinstance(rule, NodeAffinity)]
     together = [rule for rule in rules if isinstance(rule, ResourceAffinity) and rule.together]
@@ -163,7 +163,7 @@ def _conflicts(rules: Collection[Rule], nodes: Collection[str]) -> dict[str, str
 
 
 def _partners(together: Collection[ResourceAffinity]) -> list[tuple[frozenset[str], list[ResourceAffinity]]]:
-    """Return each set of resources that must share a node, with the rules that require it."""
+    """Returns each set of resources that must share a node, with the rules that require it."""
     joined = _joined(rule.resources for rule in together)
     number_of = {sid: number for number, members in enumerate(joined) for sid in members}
     rules = defaultdict[int, list[ResourceAffinity]](list)

@@ -32,7 +32,7 @@ def parse_status(text: str) -> ManagerStatus:
 
 
 def render_status(status: ManagerStatus, master: str, timestamp: int) -> str:
-    """Return the file's text. ``master`` is the node whose manager writes it."""
+    """Returns the file's text. ``master`` is the node whose manager writes it."""
     data: dict[str, Any] = {
         "master_node": master,
         "timestamp": timestamp,

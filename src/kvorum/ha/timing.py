@@ -43,7 +43,7 @@ class Timing:
 
 
 def times(usual: Timing, *, fast: bool, armed: float | None) -> Timing:
-    """Return the timeouts that a node announces in its next heartbeat.
+    """Returns the timeouts that a node announces in its next heartbeat.
 
     ``armed`` is the watchdog's current timeout, or ``None`` if the watchdog is not armed. To shorten that
     timeout, set it on the device before this call. To lengthen it, wait until the watchdog is next armed, and

@@ -49,7 +49,7 @@ def step(round: Round, sid: str) -> None:
 
 
 def wanted(round: Round, sid: str) -> State:
-    """Return the state that leads to the resource's requested state: ``started`` or ``request_stop``."""
+    """Returns the state that leads to the resource's requested state: ``started`` or ``request_stop``."""
     request = round.resources[sid].request
     return State.STARTED if request is Request.STARTED else State.REQUEST_STOP
 

@@ -314,7 +314,7 @@ def method(
     remembered: bool = False,
     websocket: bool = False,
 ) -> Callable[[Callable[[Context, Any], Awaitable[Any]]], Callable[[Context, Any], Awaitable[Any]]]:
-    """Return a decorator that declares a function ``(ctx: Context, p: SomeParameters)`` as an API method.
+    """Returns a decorator that declares a function ``(ctx: Context, p: SomeParameters)`` as an API method.
 
     The first paragraph of the function's docstring becomes the method's description. Each combination of verb
     and path can be declared only once.

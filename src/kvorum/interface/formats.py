@@ -51,7 +51,7 @@ IP_ADDRESS = rf"(?:{_OCTET}\.){{3}}{_OCTET}|(?:{_GROUP}:){{7}}{_GROUP}|(?:{_GROU
 
 
 def list_of(pattern: str) -> str:
-    """Return the pattern for a ``-list`` parameter whose values each match ``pattern``."""
+    """Returns the pattern for a ``-list`` parameter whose values each match ``pattern``."""
     return f"(?:{pattern})(?:[,; ]+(?:{pattern}))*"
 
 

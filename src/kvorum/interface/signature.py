@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 def read_signature(function: Callable[..., Any]) -> tuple[type[Parameters], Any]:
-    """Return the model of the second argument and the return annotation.
+    """Returns the model of the second argument and the return annotation.
 
     Raises ``TypeError`` if the function does not have the form ``(ctx: Context, p: SomeParameters)``.
     """

@@ -55,7 +55,7 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def due(found: Iterable[Job], results: Mapping[str, Result], now: float) -> Job | None:
-    """Return the job whose test has been due for the longest time, or ``None`` if no test is due. Pure."""
+    """Returns the job whose test has been due for the longest time, or ``None`` if no test is due. Pure."""
     waiting = []
     for job in found:
         if job.boot_test is None or job.disabled or job.removing or job.id not in results:
@@ -67,7 +67,7 @@ def due(found: Iterable[Job], results: Mapping[str, Result], now: float) -> Job 
 
 
 def read_results(store: Store) -> dict[str, Result]:
-    """Return a mapping from job id to the last boot test's result, as published by the jobs' targets."""
+    """Returns a mapping from job id to the last boot test's result, as published by the jobs' targets."""
     found: dict[str, Result] = {}
     for data in store.published(KEY).values():
         try:
@@ -151,7 +151,7 @@ class BootTests:
             log.info("replication job %s: %s", job, error)
 
     async def lacking(self, job: str) -> str:
-        """Return an error message if the node lacks the free memory for a test, or else an empty string.
+        """Returns an error message if the node lacks the free memory for a test, or else an empty string.
 
         Raises ``KvorumError`` if the job has no restore point.
         """

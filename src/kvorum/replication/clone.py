@@ -79,7 +79,7 @@ async def clone(
 def cloned(
     config: GuestConfig, newid: int, disks: Collection[str], file: str, name: str = ""
 ) -> tuple[GuestConfig, list[str]]:
-    """Return the new guest's configuration without disks, and a warning for each missing disk. Pure."""
+    """Returns the new guest's configuration without disks, and a warning for each missing disk. Pure."""
     name = name or f"Test-of-{config.settings.get('name', config.vmid)}"[:63]
     new, lines = plan.clone_of(config, CloneOptions(config.vmid, newid, name=name), file), []
     gone = {key for key, value in new.settings.items() if _LEFT_OUT.fullmatch(key) or is_outside(key, value)}

@@ -82,7 +82,7 @@ class Needs(NamedTuple):
 
 
 def identity(config: GuestConfig) -> str:
-    """Return a value that distinguishes the guest from others that had the same id.
+    """Returns a value that distinguishes the guest from others that had the same id.
 
     The value is a hash of ``smbios1``, ``vmgenid`` and ``meta``. So unlike the result of ``uuid_of``, it
     changes when the guest gets a new ``vmgenid``.
@@ -92,7 +92,7 @@ def identity(config: GuestConfig) -> str:
 
 
 def uuid_of(config: GuestConfig) -> str:
-    """Return the guest's SMBIOS UUID, or an empty string if it has none."""
+    """Returns the guest's SMBIOS UUID, or an empty string if it has none."""
     try:
         return config.smbios.fields.get("uuid", "").lower()
     except ValueError:
@@ -100,7 +100,7 @@ def uuid_of(config: GuestConfig) -> str:
 
 
 def gone_back(store: Store, config: GuestConfig) -> dict[str, str]:
-    """Return the setting that tells a guest that its disks were rolled back: a new ``vmgenid``.
+    """Returns the setting that tells a guest that its disks were rolled back: a new ``vmgenid``.
 
     The result is empty for a guest without ``vmgenid``. It is also empty while any node runs an older
     version, which would mistake the guest for a different one and remove its replica.
@@ -111,19 +111,19 @@ def gone_back(store: Store, config: GuestConfig) -> dict[str, str]:
 
 
 def shared_storages(text: str) -> frozenset[str]:
-    """Return the storages that all nodes share, from the text of storage.cfg."""
+    """Returns the storages that all nodes share, from the text of storage.cfg."""
     entries = (StorageEntry(each.type, each.id, each.options) for each in sections.parse(text))
     return frozenset(entry.id for entry in entries if entry.shared)
 
 
 def shared_in(store: Store) -> frozenset[str]:
-    """Return the storages that all nodes share."""
+    """Returns the storages that all nodes share."""
     file = store.read("storage.cfg")
     return shared_storages(file.text if file is not None else "")
 
 
 def local_disks(config: GuestConfig, shared: Collection[str]) -> dict[str, Disk]:
-    """Return the disks that only the guest's own node has, without CDs and cloud-init drives.
+    """Returns the disks that only the guest's own node has, without CDs and cloud-init drives.
 
     ``shared`` contains the storages that all nodes share.
     """
@@ -137,13 +137,13 @@ def local_disks(config: GuestConfig, shared: Collection[str]) -> dict[str, Disk]
 
 
 def needs(config: GuestConfig, shared: Collection[str]) -> Needs | None:
-    """Return what a replica of the guest must contain, or ``None`` if the guest has no local disks."""
+    """Returns what a replica of the guest must contain, or ``None`` if the guest has no local disks."""
     disks = {key: str(disk.volume) for key, disk in local_disks(config, shared).items()}
     return Needs(identity(config), disks, uuid_of(config)) if disks else None
 
 
 def newest(needs: Needs, vmid: int, copies: Iterable[Copy]) -> Copy | None:
-    """Return the newest of these restore points that has all of the guest's current disks.
+    """Returns the newest of these restore points that has all of the guest's current disks.
 
     A disk counts only if it was copied from the volume that the guest uses now. So a replica from before an
     earlier failover does not count until the guest's new node has updated it.
@@ -159,7 +159,7 @@ def newest(needs: Needs, vmid: int, copies: Iterable[Copy]) -> Copy | None:
 
 
 def copy_of(replica: Replica) -> Copy | None:
-    """Return the entry to publish for a replica, or ``None`` if the replica has no restore point.
+    """Returns the entry to publish for a replica, or ``None`` if the replica has no restore point.
 
     Raises ``KvorumError`` if the restore point's configuration can't be read.
     """
@@ -175,7 +175,7 @@ def copy_of(replica: Replica) -> Copy | None:
 
 
 def encode(copies: Iterable[Copy]) -> bytes:
-    """Return a node's newest restore points in the form in which they are published.
+    """Returns a node's newest restore points in the form in which they are published.
 
     Thousands of entries fit into a published value. If there are more, the oldest are left out.
     """
@@ -186,7 +186,7 @@ def encode(copies: Iterable[Copy]) -> bytes:
 
 
 def decode(told: Mapping[str, bytes]) -> dict[str, tuple[Copy, ...]]:
-    """Return the newest restore points on each node, from the result of ``Store.published``."""
+    """Returns the newest restore points on each node, from the result of ``Store.published``."""
     found = {}
     for node, data in told.items():
         try:
@@ -200,12 +200,12 @@ def decode(told: Mapping[str, bytes]) -> dict[str, tuple[Copy, ...]]:
 
 
 def path(vmid: int) -> str:
-    """Return the path of a guest's failover record in the store."""
+    """Returns the path of a guest's failover record in the store."""
     return f"{FOLDER}/{vmid}"
 
 
 def read(store: Store, vmid: int) -> Failover | None:
-    """Return a guest's failover record, or ``None`` if there is none or it can't be read."""
+    """Returns a guest's failover record, or ``None`` if there is none or it can't be read."""
     file = store.read(path(vmid))
     try:
         return msgspec.json.decode(file.data, type=Failover) if file is not None else None
@@ -214,12 +214,12 @@ def read(store: Store, vmid: int) -> Failover | None:
 
 
 def read_all(store: Store) -> list[Failover]:
-    """Return the failover records of all guests."""
+    """Returns the failover records of all guests."""
     found = (read(store, int(name)) for name in store.names(FOLDER) if name.isdigit())
     return [each for each in found if each is not None]
 
 
 def pending(store: Store, vmid: int) -> bool:
-    """Return whether a guest has failed over but has not been switched to its replica's disks yet."""
+    """Returns whether a guest has failed over but has not been switched to its replica's disks yet."""
     found = read(store, vmid)
     return found is not None and not found.settled

@@ -226,7 +226,7 @@ class Failovers:
 def with_earlier_points(
     config: GuestConfig, replica: Replica, newest: Point, local: Callable[[Disk], bool]
 ) -> GuestConfig:
-    """Return the configuration with the replica's earlier restore points as the guest's snapshots. Pure."""
+    """Returns the configuration with the replica's earlier restore points as the guest's snapshots. Pure."""
     for point in replica.points:
         if point is newest:
             continue

@@ -42,7 +42,7 @@ class Job:
 
 
 def jobs(store: Store) -> Mapping[str, Job]:
-    """Return all jobs of the cluster by id. Invalid sections are left out."""
+    """Returns all jobs of the cluster by id. Invalid sections are left out."""
     file = store.read(FILE)
     return _parsed(file.text) if file else {}
 
@@ -87,7 +87,7 @@ def _event(text: str) -> CalendarEvent | None:
 
 
 def changed(text: str, id: str, settings: Mapping[str, str], delete: tuple[str, ...] = ()) -> str:
-    """Return the text of replication.cfg with the job ``id`` changed or added. Pure."""
+    """Returns the text of replication.cfg with the job ``id`` changed or added. Pure."""
     file = SectionFile.parse(text)
     old = next((each for each in file.sections if each.id == id), None)
     if old is None:
@@ -96,7 +96,7 @@ def changed(text: str, id: str, settings: Mapping[str, str], delete: tuple[str, 
 
 
 def without(text: str, id: str) -> str:
-    """Return the text of replication.cfg without the job ``id``. Pure."""
+    """Returns the text of replication.cfg without the job ``id``. Pure."""
     file = SectionFile.parse(text)
     for old in [each for each in file.sections if each.id == id]:
         file = file.without(old)

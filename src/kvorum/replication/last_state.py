@@ -102,7 +102,7 @@ class LastStates(Keeper):
     async def _present(
         self, record: Failover, sizes: Mapping[str, int]
     ) -> list[tuple[str, VolumeId, VolumeId]]:
-        """Return the VM's old disks that still exist on this node and have the size given in ``sizes``.
+        """Returns the VM's old disks that still exist on this node and have the size given in ``sizes``.
 
         Each entry is the disk's key, its original name, and its name as a replica's volume.
         """
@@ -161,7 +161,7 @@ class LastStates(Keeper):
     # For administrators
 
     async def found(self) -> list[Leftover]:
-        """Return the kept disks."""
+        """Returns the kept disks."""
         return [
             Leftover(
                 kind="last-state", vmid=state.vmid, volume=volume,
@@ -211,10 +211,10 @@ class LastStates(Keeper):
 
 
 def _snapshot(record: Failover) -> str:
-    """Return the snapshot's name, which contains the time of the node's last heartbeat."""
+    """Returns the snapshot's name, which contains the time of the node's last heartbeat."""
     return LAST_STATE + time.strftime("%Y%m%d-%H%M%S", time.gmtime(record.at + record.lost_s))
 
 
 def _rest(volume: VolumeId, vmid: int) -> str:
-    """Return the part of a volume's name after its guest's id."""
+    """Returns the part of a volume's name after its guest's id."""
     return str(volume).rpartition(f"-{vmid}-")[2].partition(".")[0]

@@ -64,7 +64,7 @@ class Connections:
         """Each job's lock for opening and closing, because successive connections use the same files."""
 
     def has(self, endpoint: Endpoint, job: str) -> bool:
-        """Return whether the connection of the last run is still open, as far as this node knows."""
+        """Returns whether the connection of the last run is still open, as far as this node knows."""
         return job in self._open and self._open[job].endpoint == endpoint
 
     @contextlib.asynccontextmanager
@@ -97,7 +97,7 @@ class Connections:
         return self._locks.setdefault(job, asyncio.Lock())
 
     def _stop_ending(self, job: str) -> _Connection | None:
-        """Return a job's connection, and cancel its delayed close. The caller must hold the job's lock."""
+        """Returns a job's connection, and cancel its delayed close. The caller must hold the job's lock."""
         connection = self._open.get(job)
         if connection is not None and connection.ending is not None:
             connection.ending.cancel()

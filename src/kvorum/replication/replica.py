@@ -32,7 +32,7 @@ class Known(Protocol):
 
 
 def same_guest(one: Known, other: Known) -> bool:
-    """Return whether both are the same guest, even if its ``vmgenid`` has changed in between."""
+    """Returns whether both are the same guest, even if its ``vmgenid`` has changed in between."""
     return one.guest == other.guest or (one.uuid != "" and one.uuid == other.uuid)
 
 
@@ -90,7 +90,7 @@ class Send(Enum):
 
 
 def how(replica: Replica, key: str, *, fresh: bool, incremental: bool) -> Send:
-    """Return how to send a disk.
+    """Returns how to send a disk.
 
     ``fresh`` says that the disk's volume on the target is new. ``incremental`` says that a dirty bitmap has
     recorded the writes since the newest restore point.
@@ -103,19 +103,19 @@ def how(replica: Replica, key: str, *, fresh: bool, incremental: bool) -> Send:
 
 
 def outdated(replica: Replica, sizes: Mapping[str, int]) -> set[str]:
-    """Return the disks that need a new volume: new ones, and those that are smaller than their volume."""
+    """Returns the disks that need a new volume: new ones, and those that are smaller than their volume."""
     return {
         key for key, size in sizes.items() if key not in replica.volumes or replica.volumes[key][1] > size
     }
 
 
 def grown(replica: Replica, sizes: Mapping[str, int]) -> set[str]:
-    """Return the disks that are larger than their volume."""
+    """Returns the disks that are larger than their volume."""
     return {key for key, size in sizes.items() if key in replica.volumes and replica.volumes[key][1] < size}
 
 
 def completed(replica: Replica, point: Point, keep: int, held: Collection[str] = ()) -> Replica:
-    """Return the replica's record with ``point`` added, keeping only the newest ``keep`` restore points.
+    """Returns the replica's record with ``point`` added, keeping only the newest ``keep`` restore points.
 
     Older points whose ids are in ``held`` are kept too, because they are being read.
     """
@@ -127,12 +127,12 @@ def completed(replica: Replica, point: Point, keep: int, held: Collection[str] =
 
 
 def named(replica: Replica, id: str) -> Point | None:
-    """Return the restore point with this id, or the newest one for an empty id."""
+    """Returns the restore point with this id, or the newest one for an empty id."""
     return next((each for each in replica.points if each.id == id), None) if id else replica.newest
 
 
 def space(replica: Replica) -> dict[str, int]:
-    """Return roughly how many bytes the removal of each restore point would free, by the point's id.
+    """Returns roughly how many bytes the removal of each restore point would free, by the point's id.
 
     Removing a point frees the data that the next run overwrote, so the estimate is the number of bytes that
     the next run sent. The estimate for the newest point is 0, because it shares all data with the volumes.
@@ -142,13 +142,13 @@ def space(replica: Replica) -> dict[str, int]:
 
 
 def surplus(replica: Replica, volume: str, snapshots: Collection[str]) -> list[str]:
-    """Return the snapshots of a volume that belong to no restore point."""
+    """Returns the snapshots of a volume that belong to no restore point."""
     named = {point.snapshot for point in replica.points if volume in point.disks.values()}
     return sorted(name for name in snapshots if name.startswith(PREFIX) and name not in named)
 
 
 def unneeded(replica: Replica) -> list[str]:
-    """Return the volumes that neither a disk of the guest nor a restore point uses."""
+    """Returns the volumes that neither a disk of the guest nor a restore point uses."""
     used = {volume for point in replica.points for volume in point.disks.values()}
     used |= {volume for volume, _ in replica.volumes.values()}
     return [volume for volume in replica.made if volume not in used]

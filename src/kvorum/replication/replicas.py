@@ -49,7 +49,7 @@ class Volumes(ABC):
 
     @abstractmethod
     async def snapshots(self, volume: str) -> frozenset[str]:
-        """Return the names of a volume's snapshots."""
+        """Returns the names of a volume's snapshots."""
 
     @abstractmethod
     async def snapshot(self, volume: str, name: str) -> None:
@@ -108,7 +108,7 @@ class Replicas:
         """A cache of the records that this object has written, because a run needs its record many times."""
 
     def read(self, job: str) -> Replica | None:
-        """Return the record of a job. Raises ``ReplicationError`` if it can't be read. Blocks."""
+        """Returns the record of a job. Raises ``ReplicationError`` if it can't be read. Blocks."""
         try:
             return self._record(job).read()
         except Unreadable as error:
@@ -118,15 +118,15 @@ class Replicas:
             ) from error
 
     async def current(self, job: str) -> Replica | None:
-        """Return the record of a job like ``read``, without blocking."""
+        """Returns the record of a job like ``read``, without blocking."""
         return self._written.get(job) or await asyncio.to_thread(self.read, job)
 
     def all(self) -> list[Replica]:
-        """Return all records that can be read. Blocks."""
+        """Returns all records that can be read. Blocks."""
         return [each for _, each in read_all(self._folder, Replica) if isinstance(each, Replica)]
 
     async def is_ready(self, guest: Replica, disks: Mapping[str, Disk]) -> bool:
-        """Return whether ``begin`` will leave all volumes unchanged, so that they may stay open."""
+        """Returns whether ``begin`` will leave all volumes unchanged, so that they may stay open."""
         found = await self.current(guest.job)
         if found is None or guest.job not in self._tidied or not _is_of(found, guest):
             return False
@@ -176,7 +176,7 @@ class Replicas:
         return now, fresh
 
     def point(self, job: str, id: str) -> tuple[Replica, Point]:
-        """Return a job's replica record and its restore point ``id`` (the newest if empty). Blocks.
+        """Returns a job's replica record and its restore point ``id`` (the newest if empty). Blocks.
 
         Raises ``ReplicationError`` if there is no such restore point.
         """
@@ -197,7 +197,7 @@ class Replicas:
             self._held[job, id] -= 1
 
     def is_held(self, job: str) -> bool:
-        """Return whether a restore point of a job is being read."""
+        """Returns whether a restore point of a job is being read."""
         return any(readers for (each, _), readers in self._held.items() if each == job)
 
     async def complete(
@@ -356,7 +356,7 @@ def _is_of(found: Replica, guest: Replica) -> bool:
 
 
 def _rest(job: str, key: str) -> str:
-    """Return the name suffix for a disk's new volume, such as ``replica-0-scsi0-1f2e3d``."""
+    """Returns the name suffix for a disk's new volume, such as ``replica-0-scsi0-1f2e3d``."""
     return f"{core.PREFIX}{job.partition('-')[2]}-{key}-{secrets.token_hex(3)}"
 
 

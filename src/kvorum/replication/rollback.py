@@ -151,7 +151,7 @@ class Rollback:
                 yield {key: PointDisk(key, path) for key in nodes}
 
     async def _wanted(self, job: Job, ours: PointDisk, theirs: PointDisk) -> list[Extent]:
-        """Return the ranges of a disk to fetch. Raises ``ReplicationError`` if the disk is too small."""
+        """Returns the ranges of a disk to fetch. Raises ``ReplicationError`` if the disk is too small."""
         present, then = await asyncio.to_thread(lambda: (size_of(ours), size_of(theirs)))
         if present < then:
             raise ReplicationError(

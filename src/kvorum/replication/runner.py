@@ -91,7 +91,7 @@ class Runner:
         """The jobs for which a guest on this node may have dirty bitmaps."""
 
     def status(self, id: str) -> dict[str, object]:
-        """Return a job's status fields for the API; empty if the job doesn't run on this node."""
+        """Returns a job's status fields for the API; empty if the job doesn't run on this node."""
         job = self._state.jobs.get(id)
         if job is None:
             return {}
@@ -105,7 +105,7 @@ class Runner:
         return row | ({"pid": os.getpid()} if job.running else {})
 
     def log(self, id: str) -> list[str]:
-        """Return the log lines of a job's last run."""
+        """Returns the log lines of a job's last run."""
         return self._logs[id].lines if id in self._logs else []
 
     def run_now(self, id: str) -> None:

@@ -126,7 +126,7 @@ def step(state: State, event: Event, now: float) -> tuple[State, tuple[str, ...]
 
 
 def _configured(jobs: Mapping[str, Job], wanted: Mapping[str, CalendarEvent], now: float) -> dict[str, Job]:
-    """Return the configured jobs. A removed job that is still running is kept until it ends."""
+    """Returns the configured jobs. A removed job that is still running is kept until it ends."""
     found = {id: job for id, job in jobs.items() if id in wanted or job.running}
     for id, job in found.items():
         if job.removed == (id in wanted):
@@ -162,7 +162,7 @@ def _pause(job: Job) -> float:
 
 
 def _retry(job: Job) -> float:
-    """Return the earliest time at which a failed job is retried, or 0 if it has not failed."""
+    """Returns the earliest time at which a failed job is retried, or 0 if it has not failed."""
     return job.last_try + _pause(job) if job.failures else 0.0
 
 

@@ -50,7 +50,7 @@ class Served(OpenVolumes):
         self._monitor: Monitor | None = None
 
     async def answers(self) -> bool:
-        """Return whether the volumes are still served."""
+        """Returns whether the volumes are still served."""
         try:
             await self._connected()
         except QmpError:

@@ -118,7 +118,7 @@ class Sender:
         return Sent(point.at, total, point.id)
 
     async def newest(self, job: Job) -> str:
-        """Return the id of the target's newest restore point, or "" if there is none."""
+        """Returns the id of the target's newest restore point, or "" if there is none."""
         return str(await self.call(job, "newest") or "")
 
     async def _begin(
@@ -137,13 +137,13 @@ class Sender:
         return msgspec.convert(answer, Ready, strict=False)  # the API returns booleans as 0 and 1
 
     async def _extents(self, job: Job, disk: PointDisk, way: Send, size: int) -> list[Extent]:
-        """Return the ranges of a disk that must be sent."""
+        """Returns the ranges of a disk that must be sent."""
         if way is not Send.DIFFERENCES:
             return await asyncio.to_thread(_data, disk, recorded=way is Send.CHANGES)
         return await self.differences(job, disk, size)
 
     async def differences(self, job: Job, disk: PointDisk, size: int) -> list[Extent]:
-        """Return the blocks of a disk that differ from what the target serves. Raises ``KvorumError``."""
+        """Returns the blocks of a disk that differ from what the target serves. Raises ``KvorumError``."""
         found: list[Extent] = []
         for offset in range(0, size, COMPARED_BYTES):
             length = min(COMPARED_BYTES, size - offset)
@@ -179,12 +179,12 @@ class Sender:
 
 
 def tracker(id: str) -> str:
-    """Return the prefix of the names of a job's dirty bitmaps, such as ``replication-100-0``."""
+    """Returns the prefix of the names of a job's dirty bitmaps, such as ``replication-100-0``."""
     return f"replication-{id}"
 
 
 def replicated(config: GuestConfig, storages: Storages) -> dict[str, GuestDisk]:
-    """Return the disks of a guest that a job sends: local ones without ``replicate=0``."""
+    """Returns the disks of a guest that a job sends: local ones without ``replicate=0``."""
     found = {}
     for key, disk in config.disks.items():
         if disk.volume is None or disk.is_cdrom or not disk.flag("replicate", True):
@@ -217,7 +217,7 @@ def differing(ours: bytes, theirs: bytes, offset: int, end: int) -> Iterable[Ext
 
 
 def size_of(disk: PointDisk) -> int:
-    """Return the size of a disk in bytes."""
+    """Returns the size of a disk in bytes."""
     with disk.open() as source:
         return source.size
 

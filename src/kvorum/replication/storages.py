@@ -92,7 +92,10 @@ class StorageVolumes(Volumes):
 
 
 def snapshot_format(kind: StorageKind) -> str:
-    """Return the format for replicas on a storage. Raises ``ReplicationError`` if none supports snapshots."""
+    """Returns the format for replicas on a storage.
+
+    Raises ``ReplicationError`` if none supports snapshots.
+    """
     able = kind.capabilities
     for format in able.formats:
         if format in able.snapshots:

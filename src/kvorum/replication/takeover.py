@@ -120,7 +120,7 @@ async def raw_tpm_state(
 def taken_over(
     config: GuestConfig, replica: Replica, point: Point, local: Callable[[Disk], bool]
 ) -> tuple[GuestConfig, list[str]]:
-    """Return the configuration with the restore point's volumes, and a list of warnings.
+    """Returns the configuration with the restore point's volumes, and a list of warnings.
 
     The warnings name the disks and snapshots that the replica lacks. ``local`` returns whether a disk was
     only on the lost node. Pure.

@@ -109,7 +109,7 @@ class Receiver:
             return Ready(replica=replica, fresh=tuple(sorted(fresh)))
 
     async def digests(self, job: str, key: str, offset: int, length: int) -> str:
-        """Return the digests of a range's blocks, joined and in base64. Raises ``KvorumError``."""
+        """Returns the digests of a range's blocks, joined and in base64. Raises ``KvorumError``."""
         if job in self._served or job not in self._serving:
             await self._end(job)
             stack = self._serving[job] = contextlib.AsyncExitStack()
@@ -267,7 +267,7 @@ class Receiver:
             await self._end(job)
 
     def _transport(self) -> dict[str, str]:
-        """Return the cluster's option ``replication``, with defaults taken from the option ``migration``."""
+        """Returns the cluster's option ``replication``, with defaults taken from the option ``migration``."""
         return cluster_transport(self._store) | cluster_transport(self._store, "replication")
 
     def _tls(self, job: str) -> Path | None:
@@ -281,7 +281,7 @@ class Receiver:
             await stack.aclose()
 
     async def _check_replica(self, job: str) -> Replica | None:
-        """Return the record of a job.
+        """Returns the record of a job.
 
         Raises ``ReplicationError`` if the guest has failed over to the replica, because the volumes are then
         the guest's disks.
@@ -306,7 +306,7 @@ class Receiver:
         }
 
     def _address(self) -> str:
-        """Return this node's address in the replication network, or its cluster address if none is set."""
+        """Returns this node's address in the replication network, or its cluster address if none is set."""
         if wanted := self._transport().get("network", ""):
             found = network.within(wanted, network.own_addresses())
             if len(found) != 1:
@@ -319,7 +319,7 @@ class Receiver:
 
 
 def digests(source: NbdClient, offset: int, length: int) -> bytes:
-    """Return the concatenated digests of the 64 KiB blocks in a range of a disk. This call blocks."""
+    """Returns the concatenated digests of the 64 KiB blocks in a range of a disk. This call blocks."""
     found = []
     for at in range(offset, min(offset + length, source.size), BLOCK_BYTES):
         block = source.read(at, min(BLOCK_BYTES, source.size - at))

@@ -50,7 +50,7 @@ def plain_errors() -> Iterator[None]:
 
 
 async def stay_small() -> None:
-    """Return free memory to the kernel whenever this process has grown. Runs until cancelled."""
+    """Returns free memory to the kernel whenever this process has grown. Runs until cancelled."""
     least = malloc_trim.resident_bytes()
     while True:
         await asyncio.sleep(TRIM_EVERY_S)  # there is no event for the size of the heap

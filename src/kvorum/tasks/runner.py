@@ -174,7 +174,7 @@ class TaskRunner:
         return Follower(self._archive.log_file(name), state, lambda: self._lines_unsaved(name))
 
     async def lines(self, upid: str) -> list[str]:
-        """Return all lines of a task's log, including those that are missing in its file.
+        """Returns all lines of a task's log, including those that are missing in its file.
 
         Raises ``KvorumError`` if the task does not exist.
         """

@@ -59,7 +59,7 @@ class ExtentWriter:
         return self.finish() if len(self._entries) == MOST_CLUSTERS else None
 
     def finish(self) -> bytes | None:
-        """Return the clusters collected since the last extent as a new extent, or ``None`` if none were."""
+        """Returns the clusters collected since the last extent as a new extent, or ``None`` if none were."""
         if not self._entries:
             return None
         head = bytearray(HEAD_BYTES)

@@ -52,7 +52,7 @@ class Header:
 
 
 def render(header: Header) -> bytes:
-    """Return the header's bytes. Raises ``BackupError`` for content that the format does not allow."""
+    """Returns the header's bytes. Raises ``BackupError`` for content that the format does not allow."""
     if len(header.configs) > MOST_CONFIGS or len(header.devices) > MOST_DEVICES:
         raise BackupError(f"a VMA archive has at most {MOST_CONFIGS} files and {MOST_DEVICES} disks")
     blobs = bytearray(1)

@@ -16,7 +16,7 @@ class Stream(Protocol):
     """The source of an archive. ``read`` may return less than requested."""
 
     def read(self, size: int, /) -> bytes | memoryview:
-        """Return up to ``size`` bytes. An empty result means the end of the stream."""
+        """Returns up to ``size`` bytes. An empty result means the end of the stream."""
 
 
 class Extent(NamedTuple):
@@ -50,7 +50,7 @@ class ArchiveReader:
             yield Extent(len(extent.entries) * CLUSTER_BYTES, tuple(run for run in runs if run.data))
 
     def missing(self) -> dict[str, int]:
-        """Return a mapping from device name to the number of bytes that are missing from the archive.
+        """Returns a mapping from device name to the number of bytes that are missing from the archive.
 
         Complete devices are left out. Call this after ``extents`` has been read to its end.
         """
@@ -75,7 +75,7 @@ class ArchiveReader:
         return Run(run.device, run.offset, run.data[: max(0, size - run.offset)])
 
     def _read(self, size: int) -> bytes | memoryview:
-        """Return exactly ``size`` bytes, or fewer at the end."""
+        """Returns exactly ``size`` bytes, or fewer at the end."""
         data = self._stream.read(size)
         if len(data) == size or not data:
             return data

@@ -28,13 +28,13 @@ class SeekTable:
         self._frames += _FRAME.pack(packed, unpacked)
 
     def render(self) -> bytes:
-        """Return the skippable frame that ends the file."""
+        """Returns the skippable frame that ends the file."""
         foot = _FOOT.pack(len(self._frames) // _FRAME.size, 0, _SEEKABLE)
         return _HEAD.pack(_SKIPPABLE, len(self._frames) + len(foot)) + self._frames + foot
 
 
 def read(file: BinaryIO) -> array[int] | None:
-    """Return the file offset of each frame, followed by the offset at which the last frame ends.
+    """Returns the file offset of each frame, followed by the offset at which the last frame ends.
 
     Returns ``None`` if the file has no valid table.
     """

@@ -49,13 +49,13 @@ class _Window(NamedTuple):
 
 
 def has_random_access(path: Path) -> bool:
-    """Return whether ``ArchiveWindows`` can probably open an archive. Reads only its beginning."""
+    """Returns whether ``ArchiveWindows`` can probably open an archive. Reads only its beginning."""
     with path.open("rb") as file:
         return _is_plain(file) or zstd.begins_with_short_frame(file)
 
 
 def _is_plain(file: BinaryIO) -> bool:
-    """Return whether an archive is uncompressed. The file position must be 0, and is reset to 0."""
+    """Returns whether an archive is uncompressed. The file position must be 0, and is reset to 0."""
     magic = file.read(len(header.MAGIC))
     file.seek(0)
     return magic == header.MAGIC
@@ -82,7 +82,7 @@ class ArchiveWindows:
         os.close(self._file)
 
     def read(self, device: int, offset: int, length: int) -> bytes:
-        """Return a range of a device. Raises ``BackupError``."""
+        """Returns a range of a device. Raises ``BackupError``."""
         parts = []
         for window, start, end in self._within(device, offset, length):
             parts.append(window.data[start:end] if window.data else bytes(end - start))
@@ -115,7 +115,7 @@ class ArchiveWindows:
             at += size
 
     def _window(self, number: int) -> _Window:
-        """Return a window. During sequential reads, the next window is decoded in the background."""
+        """Returns a window. During sequential reads, the next window is decoded in the background."""
         with self._lock:
             wanted = [number, number + 1] if number - 1 in self._windows else [number]
             for each in wanted:
@@ -190,7 +190,7 @@ class ArchiveWindows:
             self._starts.append(self._starts[-1] + HEAD_BYTES + head.blocks * BLOCK_BYTES)
 
     def _part(self, number: int) -> bytes:
-        """Return one part of the archive, decompressed. Part 0 is the header, and the extents follow."""
+        """Returns one part of the archive, decompressed. Part 0 is the header, and the extents follow."""
         start, end = self._starts[number], self._starts[number + 1]
         data = os.pread(self._file, end - start, start)
         if len(data) < end - start:

@@ -66,7 +66,7 @@ class ZstdReader:
         self._ready = memoryview(b"")
 
     def read(self, size: int, /) -> memoryview:
-        """Return up to ``size`` bytes. An empty result means the end of the file.
+        """Returns up to ``size`` bytes. An empty result means the end of the file.
 
         Raises ``EOFError`` if the file ends within a frame, ``ZstdError``, and ``OSError``.
         """
@@ -147,7 +147,7 @@ def _exactly(file: BinaryIO, size: int) -> bytes:
 
 
 def begins_with_short_frame(file: BinaryIO) -> bool:
-    """Return whether a file's first frame is short enough to decompress in one step, as Kvorum's are."""
+    """Returns whether a file's first frame is short enough to decompress in one step, as Kvorum's are."""
     try:
         piece = next(_pieces(file), None)
     except (EOFError, zstandard.ZstdError):
@@ -156,7 +156,7 @@ def begins_with_short_frame(file: BinaryIO) -> bool:
 
 
 def frame_starts(file: BinaryIO) -> array[int] | None:
-    """Return the file offset of each frame, followed by the end of the last one. Reads the whole file.
+    """Returns the file offset of each frame, followed by the end of the last one. Reads the whole file.
 
     Returns ``None`` if a frame is damaged, or too long to be decompressed in one step.
     """

@@ -150,7 +150,7 @@ async def extract_config(ctx: Context, p: ExtractParameters) -> str:
 
 
 async def merged_options(ctx: Context, given: Mapping[str, object]) -> dict[str, object]:
-    """Return the given options, with defaults from the storage, vzdump.conf and ``BUILT_IN`` for the rest.
+    """Returns the given options, with defaults from the storage, vzdump.conf and ``BUILT_IN`` for the rest.
 
     Raises ``KvorumError`` if the given storage does not exist. A missing default storage is not an error,
     because the backup may not need it.
@@ -167,7 +167,7 @@ async def merged_options(ctx: Context, given: Mapping[str, object]) -> dict[str,
 
 
 def _selected(ctx: Context, p: VzdumpParameters) -> list[int]:
-    """Return the guests of this node to back up.
+    """Returns the guests of this node to back up.
 
     A requested id that exists on no node is included too, so that its backup is reported as failed.
     """

@@ -72,7 +72,7 @@ def plan_of(
     mac_prefix: str = MAC_PREFIX,
     changes: Mapping[str, str] | None = None,
 ) -> Plan:
-    """Return the plan for restoring an archive as guest ``vmid``.
+    """Returns the plan for restoring an archive as guest ``vmid``.
 
     ``configs`` maps the archive's file names to their texts, and ``devices`` maps its disks' names to their
     sizes in bytes. ``changes`` override settings of the backup. Raises ``BackupError`` if the archive
@@ -114,7 +114,7 @@ def plan_of(
 
 
 def _places(config: GuestConfig, devices: Mapping[str, int]) -> tuple[Place, ...]:
-    """Return the original drive, storage and format of each disk in the archive.
+    """Returns the original drive, storage and format of each disk in the archive.
 
     They come from the ``qmdump#map`` comments. Without a comment, the drive is derived from the device's
     name.
@@ -139,7 +139,7 @@ def _places(config: GuestConfig, devices: Mapping[str, int]) -> tuple[Place, ...
 
 
 def _without_data(key: str, disk: Disk, here: NodeResources) -> tuple[str, str]:
-    """Return the new setting and a warning for a drive whose data is not in the archive.
+    """Returns the new setting and a warning for a drive whose data is not in the archive.
 
     An empty setting means that the drive is left out. The warning may be empty too.
     """
@@ -166,7 +166,7 @@ def _notes(config: GuestConfig) -> str:
 
 
 def _cards(config: GuestConfig, settings: Mapping[str, str], unique: bool, prefix: str) -> dict[str, str]:
-    """Return the network cards with new MAC addresses if ``unique`` is set, else no cards.
+    """Returns the network cards with new MAC addresses if ``unique`` is set, else no cards.
 
     Cards that the request overrides are left out.
     """

@@ -134,7 +134,7 @@ class Restores:
                 await self._manager.start(vmid, say=log.line)
 
     async def _check_place(self, options: RestoreOptions) -> GuestConfig | None:
-        """Return the guest to overwrite, if any. Raises ``KvorumError`` if the VM id can't be used."""
+        """Returns the guest to overwrite, if any. Raises ``KvorumError`` if the VM id can't be used."""
         vmid = options.vmid
         self._manager.check_quorum()
         for name, pool in read_users(self._registry.store).pools.items():
@@ -158,7 +158,7 @@ class Restores:
         return await Removal(self._manager, self._storages, self._unfinished).check(vmid)
 
     def _source(self, archive: Archive) -> StorageKind | None:
-        """Return the storage that holds a backup, or ``None`` for a file outside all storages."""
+        """Returns the storage that holds a backup, or ``None`` for a file outside all storages."""
         if isinstance(archive, str):
             return self._storages.holding(Path(archive))
         return self._storages.get(archive.repository.storage)
@@ -171,7 +171,7 @@ class Restores:
         return True
 
     def _targets(self, options: RestoreOptions, plan: Plan) -> dict[str, tuple[StorageKind, str]]:
-        """Return a mapping from drive key to the target storage and format.
+        """Returns a mapping from drive key to the target storage and format.
 
         Raises a ``ParameterError`` that lists all disks for which there is no usable storage.
         """
@@ -301,7 +301,7 @@ def _disk(place: Place, volume: VolumeId) -> Disk:
 
 
 def _restored(plan: Plan, made: Mapping[str, Disk], before: GuestConfig) -> GuestConfig:
-    """Return the restored guest's configuration.
+    """Returns the restored guest's configuration.
 
     Disks of an overwritten guest that the backup does not replace are kept as unused.
     """

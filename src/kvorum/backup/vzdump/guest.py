@@ -183,7 +183,7 @@ class GuestBackups:
         ]
 
     def _text(self, config: GuestConfig, devices: dict[str, str]) -> str:
-        """Return the configuration, with a ``qmdump#map`` comment for each disk in the archive."""
+        """Returns the configuration, with a ``qmdump#map`` comment for each disk in the archive."""
         comments = config.document.description
         for key, device in devices.items():
             volume = config.disks[key].volume

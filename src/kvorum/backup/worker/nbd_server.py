@@ -36,7 +36,7 @@ class ReadOnlyDisk(ABC):
 
     @abstractmethod
     def read(self, offset: int, length: int) -> bytes:
-        """Return the bytes of a range."""
+        """Returns the bytes of a range."""
 
     @abstractmethod
     def ranges(self, offset: int, length: int) -> Iterable[tuple[int, bool]]:
@@ -68,7 +68,7 @@ class _Session:
         self._structured = False
 
     def negotiate(self) -> ReadOnlyDisk | None:
-        """Return the disk that the client has chosen, or ``None`` if it has chosen none."""
+        """Returns the disk that the client has chosen, or ``None`` if it has chosen none."""
         self._connection.sendall(b"NBDMAGICIHAVEOPT" + struct.pack(">H", _FIXED_NEWSTYLE | _NO_ZEROES))
         self._receive(4)
         while True:
@@ -151,6 +151,6 @@ class _Session:
 
 
 def _name(data: bytes) -> str:
-    """Return the export's name at the start of an option's data."""
+    """Returns the export's name at the start of an option's data."""
     length = int.from_bytes(data[:4], "big")
     return data[4 : 4 + length].decode(errors="replace")

@@ -116,7 +116,7 @@ def _clusters(client: NbdClient) -> Iterator[bytes | None]:
 
 
 def _parts_with_data(client: NbdClient) -> list[tuple[int, int]]:
-    """Return the (start, end) offsets of the ranges with data, rounded outwards to whole clusters.
+    """Returns the (start, end) offsets of the ranges with data, rounded outwards to whole clusters.
 
     Also tells QEMU to forget the empty ranges between them.
     """

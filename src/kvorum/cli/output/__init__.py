@@ -86,7 +86,7 @@ def known(output: str) -> bool:
 
 
 def remarks(entry: Entry, answer: object) -> list[str]:
-    """Return the warnings to print after a command's result.
+    """Returns the warnings to print after a command's result.
 
     They report problems of guests and HA rules, and what HA can't do for a guest that was just added. They go
     to stderr, because scripts compare all of stdout with a text such as ``status: running``.

@@ -41,7 +41,7 @@ def joined(config: GuestConfig, changes: Mapping[str, str]) -> tuple[dict[str, s
 
 
 def _kept(after: GuestConfig, present: str, new: str) -> tuple[dict[str, str], str]:
-    """Return a ``boot`` setting and a log line, if needed to keep booting from the disk ``present``."""
+    """Returns a ``boot`` setting and a log line, if needed to keep booting from the disk ``present``."""
     if "boot" in after.settings or "bootdisk" in after.settings or new == present:
         return {}, ""
     order = [present if name == new else name for name in after.boot_devices]

@@ -36,7 +36,7 @@ class Copies(ABC):
 
     @abstractmethod
     async def is_current(self, vmid: int, copy: Copy) -> bool:
-        """Return whether the copy is usable: it differs from the disks only in blocks of the dirty bitmap.
+        """Returns whether the copy is usable: it differs from the disks only in blocks of the dirty bitmap.
 
         The caller has exclusive access to the guest. The result is false if another operation has changed the
         disks since the copy was renewed, and QEMU has not recorded that.

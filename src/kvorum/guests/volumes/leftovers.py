@@ -62,7 +62,7 @@ class Keeper(ABC):
 
     @abstractmethod
     async def found(self) -> list[Leftover]:
-        """Return the data that this service keeps, as leftovers."""
+        """Returns the data that this service keeps, as leftovers."""
 
     @abstractmethod
     async def remove(self, vmid: int, log: TaskLog) -> None:

@@ -45,10 +45,10 @@ class Guests(Protocol):
     """This node's guests."""
 
     def running(self) -> frozenset[int]:
-        """Return the guests whose QEMU runs here."""
+        """Returns the guests whose QEMU runs here."""
 
     def busy(self, vmid: int) -> bool:
-        """Return whether an operation is running on the guest. A stale lock does not count."""
+        """Returns whether an operation is running on the guest. A stale lock does not count."""
 
     def on_change(self, callback: Callable[[], None]) -> None:
         """Call ``callback`` whenever a guest starts or ends here."""
@@ -175,7 +175,7 @@ class GuestAgent:
         await self._report(needed, running - managed)
 
     def _is_final(self) -> bool:
-        """Return whether the store has confirmed the manager's current record. If not, ask it to confirm."""
+        """Returns whether the store has confirmed the manager's current record. If not, ask it to confirm."""
         record = Expect.as_read(MANAGER_STATUS, self._store.read(MANAGER_STATUS))
         if self._final != record and (self._confirming is None or self._confirming.done()):
             self._confirming = asyncio.create_task(self._confirm(record), name="HA: confirm the record")
@@ -190,7 +190,7 @@ class GuestAgent:
         self._changed.set()
 
     def _granted(self) -> bool:
-        """Return whether this node has a lease and the files that ``_step`` read can't be rolled back."""
+        """Returns whether this node has a lease and the files that ``_step`` read can't be rolled back."""
         return time.monotonic() < self._grant.until and self._version <= self._grant.version
 
     def _begin(self, job: Job, resources: Mapping[str, Resource]) -> None:
@@ -203,7 +203,7 @@ class GuestAgent:
         self._jobs[job.sid] = asyncio.create_task(self._carry_out(job, resources), name=f"HA: {job.sid}")
 
     def _gives_way(self, job: Job) -> bool:
-        """Return whether a start job must wait, because the guest is busy or is already running again.
+        """Returns whether a start job must wait, because the guest is busy or is already running again.
 
         A rollback or a backup may stop a guest for a while. That is not a failed start.
         """
@@ -297,14 +297,14 @@ class GuestAgent:
 
 
 def _extended(before: Grant, now: Grant) -> Grant:
-    """Return ``before`` with the new ``until``, so that a comparison ignores a mere lease extension."""
+    """Returns ``before`` with the new ``until``, so that a comparison ignores a mere lease extension."""
     return msgspec.structs.replace(before, until=now.until) if before.until and now.until else before
 
 
 def _strays(
     node: str, status: ManagerStatus, resources: Mapping[str, Resource], running: set[str]
 ) -> list[Job]:
-    """Return stop jobs for guests that run here although their assigned node may start them too."""
+    """Returns stop jobs for guests that run here although their assigned node may start them too."""
     return [
         Job(Action.STOP, sid, "", timeout=0)
         for sid in sorted(running & resources.keys())

@@ -26,7 +26,7 @@ class Cluster:
     """Each node's addresses by link."""
 
     def routes(self, own: str) -> list[tuple[str, str]]:
-        """Return a (local address, remote address) pair for each link from node ``own`` to another node."""
+        """Returns a (local address, remote address) pair for each link from node ``own`` to another node."""
         mine = self.links.get(own, {})
         return [
             (mine[link], address)
@@ -37,7 +37,7 @@ class Cluster:
 
 
 def read_cluster(store: Store) -> Cluster:
-    """Return the cluster's nodes. A standalone node is a cluster of one."""
+    """Returns the cluster's nodes. A standalone node is a cluster of one."""
     file = store.read("corosync.conf")
     if file is None:
         return Cluster(Ballot(1, {store.node: 1}))
@@ -55,14 +55,14 @@ def _cluster(text: str) -> Cluster:
 
 
 def ballot_of(configuration: Configuration) -> Ballot:
-    """Return the votes in a configuration."""
+    """Returns the votes in a configuration."""
     device = configuration.device
     votes = {node.name: node.votes for node in configuration.nodes}
     return Ballot(configuration.config_version, votes, device.votes if device is not None else 0)
 
 
 def wants_short_times(store: Store) -> bool:
-    """Return whether datacenter.cfg asks for a short lease and watchdog time (``ha: timing=fast``)."""
+    """Returns whether datacenter.cfg asks for a short lease and watchdog time (``ha: timing=fast``)."""
     try:
         return property_string.parse(cluster_option(store, "ha"), "").get("timing") == "fast"
     except (ValueError, KvorumError):

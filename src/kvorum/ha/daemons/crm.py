@@ -103,7 +103,7 @@ class Crm:
                         await self._changed.wait()
 
     def _pause(self) -> float:
-        """Return the seconds until the next round. The pause is shorter while a node is being fenced."""
+        """Returns the seconds until the next round. The pause is shorter while a node is being fenced."""
         lost = records.versions(self._store)
         return min(LOST_S, self._timing.interval) if lost else self._timing.interval
 
@@ -154,7 +154,7 @@ class Crm:
         return frozenset(member.name for member in self._store.membership.members if member.online)
 
     def _leads(self) -> bool:
-        """Return whether this node's manager decides, because no online node with a lower id runs a CRM."""
+        """Returns whether this node's manager decides, because no online node with a lower id runs a CRM."""
         membership = self._store.membership
         if not membership.quorate:
             return False
@@ -219,7 +219,7 @@ class Crm:
             self._link.send(LogText(f"HA: {sentence(event)}", LOGGED[event.kind]))
 
     def _look(self, file: File | None) -> Shown:
-        """Return the state of HA in the store. Raises ``KvorumError`` if the record can't be read."""
+        """Returns the state of HA in the store. Raises ``KvorumError`` if the record can't be read."""
         status = self._status.of(file)
         homes = self._facts.homes(status.resources)
         return Shown(
@@ -231,7 +231,7 @@ class Crm:
         )
 
     def _nodes(self, shown: Shown) -> dict[str, Node]:
-        """Return what is known about every node."""
+        """Returns what is known about every node."""
         self._ballots.add(read_cluster(self._store).ballot)
         members = self._members()
         said, now = reports.lrm_reports(self._store), self._clock()

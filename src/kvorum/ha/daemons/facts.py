@@ -34,7 +34,7 @@ class GuestFacts:
         self.replicas = ReplicaFacts(store)
 
     def resources(self, *, measured: bool = False) -> dict[str, Resource]:
-        """Return the resources of ha/resources.cfg by id. ``measured`` adds their CPU and memory usage."""
+        """Returns the resources of ha/resources.cfg by id. ``measured`` adds their CPU and memory usage."""
         configured = config.resources(read_file(self._store, RESOURCES)).entries
         groups = config.groups(read_file(self._store, GROUPS)).entries
         resources = {sid: obey_group(each, groups) for sid, each in configured.items()}
@@ -52,19 +52,19 @@ class GuestFacts:
         return resources
 
     def scheduler(self) -> Scheduler:
-        """Return the scheduler's options in datacenter.cfg."""
+        """Returns the scheduler's options in datacenter.cfg."""
         with contextlib.suppress(ValueError):
             return Scheduler.read(property_string.parse(cluster_option(self._store, "crs")))
         return Scheduler()
 
     def version(self, resources: Iterable[str]) -> int:
-        """Return the version of the newest file on which decisions about these resources are based."""
+        """Returns the version of the newest file on which decisions about these resources are based."""
         files = [self._store.read(path) for path in (RESOURCES, MANAGER_STATUS)]
         files += [file for _, file in self.homes(resources).values()]
         return max((file.version for file in files if file is not None), default=0)
 
     def shutdown_policy(self) -> Policy:
-        """Return ``ha: shutdown_policy`` of datacenter.cfg, or ``conditional`` if missing or invalid."""
+        """Returns ``ha: shutdown_policy`` of datacenter.cfg, or ``conditional`` if missing or invalid."""
         with contextlib.suppress(ValueError, KvorumError):
             options = property_string.parse(cluster_option(self._store, "ha"), "")
             return Policy(options.get("shutdown_policy", ""))
@@ -81,7 +81,7 @@ class GuestFacts:
         return found
 
     def total(self, resources: Iterable[str]) -> Usage:
-        """Return the sum of the guests' configured CPUs and memory."""
+        """Returns the sum of the guests' configured CPUs and memory."""
         sizes = [self._sizes.of(vmid_of(sid), file) for sid, (_, file) in self.homes(resources).items()]
         return Usage(sum(size.cpus for size in sizes), sum(size.memory for size in sizes))
 

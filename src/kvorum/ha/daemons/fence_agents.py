@@ -24,12 +24,12 @@ _OFF = 2
 
 
 def secret_path(device: str) -> str:
-    """Return the path of a device's password, which is stored as a line ``password=…``."""
+    """Returns the path of a device's password, which is stored as a line ``password=…``."""
     return f"priv/ha-fence/{device}"
 
 
 def devices_of(store: Store, node: str) -> list[list[FenceDevice]]:
-    """Return the devices that switch a node off, grouped by level."""
+    """Returns the devices that switch a node off, grouped by level."""
     return levels(fence_devices(read_file(store, FENCING)).entries.values(), node)
 
 
@@ -99,7 +99,7 @@ _PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 
 
 def _without(text: str, secret: str) -> str:
-    """Return a fence agent's output with the passwords from ``secret`` masked."""
+    """Returns a fence agent's output with the passwords from ``secret`` masked."""
     for line in secret.splitlines():
         if value := line.partition("=")[2]:
             text = text.replace(value, "…")

@@ -74,7 +74,7 @@ def keep(run: Path, what: Run) -> None:
 
 
 def ballots(state: Path, present: Ballot) -> list[Ballot]:
-    """Return the ballots older than ``present`` that the daemon saved before it restarted."""
+    """Returns the ballots older than ``present`` that the daemon saved before it restarted."""
     kept = _read(state / BALLOTS, list[Ballot]) or []
     return [ballot for ballot in kept if ballot.version < present.version]
 

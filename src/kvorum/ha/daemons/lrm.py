@@ -171,7 +171,7 @@ class Lrm:
     # Every second
 
     def _awake(self) -> bool:
-        """Return whether heartbeats are needed: the cluster has HA resources, or this node needs a lease."""
+        """Returns whether heartbeats are needed: the cluster has HA resources, or this node needs a lease."""
         resources = self._store.read(RESOURCES)
         if not self._released or (resources is not None and resources.data.strip()):
             return True
@@ -221,7 +221,7 @@ class Lrm:
         self._tell()
 
     async def _alive(self) -> Liveness:
-        """Return the ``Liveness`` object, after creating it or updating its nodes and votes as needed."""
+        """Returns the ``Liveness`` object, after creating it or updating its nodes and votes as needed."""
         cluster, now = read_cluster(self._store), self._clock()
         if self._liveness is None:
             self._received.clear()

@@ -36,11 +36,11 @@ class NodeGuests:
         self._manager = services.get(GuestManager)
 
     def running(self) -> frozenset[int]:
-        """Return the ids of the guests whose QEMU runs on this node, except for incoming migrations."""
+        """Returns the ids of the guests whose QEMU runs on this node, except for incoming migrations."""
         return frozenset(each.vmid for each in self._manager.all_running() if not each.record.incoming)
 
     def busy(self, vmid: int) -> bool:
-        """Return whether an operation is running on the guest. A stale lock does not count."""
+        """Returns whether an operation is running on the guest. A stale lock does not count."""
         backups = self._services.find(Holds)
         return self._manager.held(vmid) or (backups is not None and backups.held(vmid))
 
@@ -111,7 +111,7 @@ class NodeGuests:
             log.warn(str(error))
 
     def _rate_kib_s(self, vmid: int) -> int:
-        """Return a migration's bandwidth limit in KiB/s, from the copied storages or datacenter.cfg."""
+        """Returns a migration's bandwidth limit in KiB/s, from the copied storages or datacenter.cfg."""
         config, storages = self._manager.registry.config(vmid), self._services.get(Storages).config()
         copied = copied_storages(config, storages)
         limits = [storages.get(name).options.get("bwlimit", "") for name in copied] or [""]

@@ -22,28 +22,28 @@ class Content(msgspec.Struct, frozen=True):
 
 
 def path(node: str) -> str:
-    """Return the path of a node's record."""
+    """Returns the path of a node's record."""
     return f"{FOLDER}/{node}"
 
 
 def files(store: Store) -> dict[str, File]:
-    """Return the files of all records, by node."""
+    """Returns the files of all records, by node."""
     found = {node: store.read(path(node)) for node in store.names(FOLDER)}
     return {node: file for node, file in found.items() if file is not None}
 
 
 def versions(store: Store) -> dict[str, int]:
-    """Return the version of each record, by node."""
+    """Returns the version of each record, by node."""
     return {node: file.version for node, file in files(store).items()}
 
 
 def records(store: Store) -> dict[str, Record]:
-    """Return the version and boot number of each fencing record, by node."""
+    """Returns the version and boot number of each fencing record, by node."""
     return {node: Record(file.version, _boot(file)) for node, file in files(store).items()}
 
 
 def encode(boot: int) -> bytes:
-    """Return the JSON content of a fencing record with this boot number."""
+    """Returns the JSON content of a fencing record with this boot number."""
     return msgspec.json.encode(Content(boot))
 
 

@@ -63,13 +63,13 @@ class ReplicaFacts:
         return found
 
     def needs(self, vmid: int, file: File) -> Needs | None:
-        """Return what a replica of the guest must contain, or ``None`` if all nodes can access its disks."""
+        """Returns what a replica of the guest must contain, or ``None`` if all nodes can access its disks."""
         storages = self._store.read(STORAGES)
         shared = self._shared.of(storages.text if storages is not None else "")
         return self._needs.of(vmid, _Read(file, shared))
 
     def coverage(self) -> Coverage:
-        """Return which replicas exist on which nodes. A newer restore point does not change the result."""
+        """Returns which replicas exist on which nodes. A newer restore point does not change the result."""
         return frozenset(
             (node, copy.job, copy.guest, tuple(copy.disks.values()))
             for copies in self._read().values()
@@ -80,7 +80,7 @@ class ReplicaFacts:
     def takeover(
         self, file: File, what: Takeover, last_sign: float
     ) -> tuple[list[Operation], Failover | None]:
-        """Return the store operations that move a guest with local disks, and the failover record.
+        """Returns the store operations that move a guest with local disks, and the failover record.
 
         The record is ``None`` if the guest returns to its own disks instead of using a replica. ``last_sign``
         is the time of the lost node's last heartbeat, in Unix seconds.
@@ -127,7 +127,7 @@ def _needs(vmid: int, read: _Read) -> Needs | None:
 def _from_replica(
     file: File, what: Takeover, needs: Needs, copy: Copy, last_sign: float, lock: str
 ) -> tuple[list[Operation], Failover]:
-    """Return the operations that give a guest to a node with a replica, and the record of the failover.
+    """Returns the operations that give a guest to a node with a replica, and the record of the failover.
 
     The configuration stays locked until that node has switched the guest to the replica's disks. ``lock`` is
     the lock that the guest gets back if it returns to its own disks.
@@ -148,7 +148,7 @@ def _from_replica(
 
 
 def _to_own_disks(file: File, what: Takeover, record: Failover) -> list[Operation]:
-    """Return the operations that undo an unfinished failover.
+    """Returns the operations that undo an unfinished failover.
 
     The guest goes back to the node that has its original disks.
     """
@@ -159,7 +159,7 @@ def _to_own_disks(file: File, what: Takeover, record: Failover) -> list[Operatio
 
 
 def replica_used(record: Failover) -> Event:
-    """Return the log event for a guest that continues from a replica."""
+    """Returns the log event for a guest that continues from a replica."""
     facts = {
         "service": sid_of(record.vmid),
         "node": record.target,

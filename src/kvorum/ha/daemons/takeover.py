@@ -10,7 +10,7 @@ from kvorum.store import File, Operation, Rename, Write
 
 
 def operations(file: File, what: Takeover) -> list[Operation]:
-    """Return the operations that move the configuration in ``file``.
+    """Returns the operations that move the configuration in ``file``.
 
     The lock is removed if its operation ended with the lost node. Other locks stay: the new node completes or
     undoes their operation before it starts the guest.

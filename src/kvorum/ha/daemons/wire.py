@@ -58,7 +58,7 @@ def unpacked(beat: WireBeat) -> Beat:
 
 
 def encode(beat: Beat) -> bytes:
-    """Return a heartbeat as it is sent to other nodes."""
+    """Returns a heartbeat as it is sent to other nodes."""
     return msgspec.msgpack.encode(packed(beat))
 
 

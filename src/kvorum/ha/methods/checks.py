@@ -24,7 +24,7 @@ from kvorum.store.group.qdevice_settling import notice_seconds, of_configuration
 
 
 def refusals(store: Store, storages: StorageConfig, files: Draft, sid: str, home: str) -> list[str]:
-    """Return why HA could not start a guest on another node, as sentences."""
+    """Returns why HA could not start a guest on another node, as sentences."""
     nodes, vmid = store.membership.nodes, int(sid.partition(":")[2])
     rules = files.constraints(nodes)
     if wrong := contradictions(sid, rules, {each.id: members(each) for each in files.rules.file.sections}):
@@ -49,7 +49,7 @@ def check_rules(store: Store, before: Draft, after: Draft) -> None:
 
 
 def warnings(store: Store, files: Draft, sid: str, home: str) -> list[str]:
-    """Return warnings about the limits of HA's protection for a resource, as sentences."""
+    """Returns warnings about the limits of HA's protection for a resource, as sentences."""
     nodes = store.membership.nodes
     found = _votes(store)
     if not targets(sid, home, files.constraints(nodes), nodes):
@@ -67,7 +67,7 @@ def warnings(store: Store, files: Draft, sid: str, home: str) -> list[str]:
 def volumes(
     config: GuestConfig, storages: StorageConfig, home: str, replicated: frozenset[str] = frozenset()
 ) -> list[Volume]:
-    """Return the volumes that a guest needs to start.
+    """Returns the volumes that a guest needs to start.
 
     The cloud-init drive is left out, because it is generated at each start. ``replicated`` contains the
     target nodes of the guest's replication jobs.
@@ -93,7 +93,7 @@ def volumes(
 
 
 def _votes(store: Store) -> list[str]:
-    """Return warnings about nodes whose failure would leave the others without quorum."""
+    """Returns warnings about nodes whose failure would leave the others without quorum."""
     file = store.read("corosync.conf")
     configuration = Configuration.read(file.text) if file is not None else None
     device = configuration.device if configuration is not None else None
@@ -104,7 +104,7 @@ def _votes(store: Store) -> list[str]:
 
 
 def late_vote(configuration: Configuration, timing: Timing) -> list[str]:
-    """Return a warning if the quorum device's vote would come too late after a node fails.
+    """Returns a warning if the quorum device's vote would come too late after a node fails.
 
     A surviving node that needs this vote would then be reset by its watchdog. The list is empty if there is
     no such risk.

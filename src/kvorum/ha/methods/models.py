@@ -25,7 +25,7 @@ _FLAGS = frozenset({"failback", "restricted", "nofailback", "strict", "disable"}
 
 
 def resource_id(text: str) -> str:
-    """Return a resource id such as ``vm:100``. A bare number means a VM. Raises ``ValueError``."""
+    """Returns a resource id such as ``vm:100``. A bare number means a VM. Raises ``ValueError``."""
     type, _, id = text.rpartition(":")
     if type not in ("", "vm", "ct"):
         raise ValueError(f"'{text}' is not an HA resource; write for example vm:100 or 100")
@@ -78,12 +78,12 @@ class Update(Comment):
 
 
 def settings(p: Parameters, *names: str) -> dict[str, str]:
-    """Return the parameters in ``names`` that are set and not empty, in the format of the HA files."""
+    """Returns the parameters in ``names`` that are set and not empty, in the format of the HA files."""
     return {name: value for name, value in _given(p, names).items() if value}
 
 
 def edits(p: Update, *names: str) -> tuple[dict[str, str], frozenset[str]]:
-    """Return the settings to write, and the names of the settings to delete.
+    """Returns the settings to write, and the names of the settings to delete.
 
     A parameter with an empty value deletes its setting. Raises ``ParameterError`` if ``p.delete`` names a
     setting that is unknown or is also being set.
@@ -107,7 +107,7 @@ def _text(value: object) -> str:
 
 
 def row(section: Section, **own: object) -> Row:
-    """Return a section as an API row, with numbers and booleans converted from their strings."""
+    """Returns a section as an API row, with numbers and booleans converted from their strings."""
     values: Row = dict(own)
     for key, text in section.options.items():
         values[key] = _value(key, text)
@@ -126,7 +126,7 @@ def _value(key: str, text: str) -> object:
 
 
 def digest(store: Store, path: str) -> str:
-    """Return the digest of a file, or an empty string if the file does not exist."""
+    """Returns the digest of a file, or an empty string if the file does not exist."""
     file = store.read(path)
     return file.digest if file is not None else ""
 

@@ -165,7 +165,7 @@ async def delete(ctx: Context, p: RulePath) -> None:
 
 
 def _of_groups(files: Draft) -> dict[str, Section]:
-    """Return the equivalent node rule of each group that has resources, by rule name."""
+    """Returns the equivalent node rule of each group that has resources, by rule name."""
     groups = {group_rule(section.id): section for section in files.groups.file.sections}
     found = {}
     for rule in files.of_groups():

@@ -114,7 +114,7 @@ async def outlook(ctx: Context, p: NoParameters) -> list[NodeOutlook]:
 
 
 def _majority_without(shape: Shape, node: str) -> bool:
-    """Return whether the other nodes have more than half of all votes.
+    """Returns whether the other nodes have more than half of all votes.
 
     HA needs such a majority even if Corosync's options grant quorum with fewer votes.
     """
@@ -137,7 +137,7 @@ def _told(loss: Loss) -> NodeOutlook:
 
 
 def _prospects(ctx: Context) -> Prospects:
-    """Return this daemon's ``Prospects``, which caches its answers."""
+    """Returns this daemon's ``Prospects``, which caches its answers."""
     found = ctx.services.find(Prospects)
     if found is None:
         found = Prospects(ctx.store)
@@ -160,7 +160,7 @@ def _full(store: Store) -> Row:
 
 
 def _record(store: Store) -> dict[str, Any]:
-    """Return ha/manager_status as plain JSON data. Raises ``KvorumError`` if it can't be read."""
+    """Returns ha/manager_status as plain JSON data. Raises ``KvorumError`` if it can't be read."""
     read_status(store)
     file = store.read(status_file.FILE)
     record: dict[str, Any] = json.loads(file.text or "{}") if file is not None else {}
@@ -168,7 +168,7 @@ def _record(store: Store) -> dict[str, Any]:
 
 
 def _scheduler(store: Store) -> str:
-    """Return the scheduler's mode in datacenter.cfg (``crs: ha=…``). The default is ``basic``."""
+    """Returns the scheduler's mode in datacenter.cfg (``crs: ha=…``). The default is ``basic``."""
     try:
         return property_string.parse(cluster_option(store, "crs")).get("ha", "basic")
     except ValueError:

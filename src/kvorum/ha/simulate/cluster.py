@@ -99,7 +99,7 @@ class Cluster:
     # Membership, leases and watchdogs
 
     def _members(self) -> list[str]:
-        """Return the nodes of the quorate membership."""
+        """Returns the nodes of the quorate membership."""
         reachable = [each.name for each in self._machines.values() if each.power and each.network]
         members = reachable if 2 * len(reachable) > len(self._machines) else []
         for name in members:
@@ -134,7 +134,9 @@ class Cluster:
     # The daemons
 
     def _manager(self) -> str:
-        """Return the name of the deciding node: the first member that runs a CRM (empty if there is none)."""
+        """Returns the name of the deciding node: the first member that runs a CRM (empty if there
+        is none).
+        """
         return next((name for name in self._members() if self._machines[name].crm), "")
 
     def _manage(self, machine: Machine) -> None:
@@ -182,7 +184,7 @@ class Cluster:
             self._leave(machine, agent.leaving)
 
     def _gives_up(self, machine: Machine, jobs: list[Job]) -> bool:
-        """Return whether a node that is shutting down stops waiting for guests that failed to stop."""
+        """Returns whether a node that is shutting down stops waiting for guests that failed to stop."""
         failed = any(job.action is Action.STOP and not job.uid and job.sid in machine.running for job in jobs)
         return failed and machine.agent is not None and lrm.may_end(machine.agent, self._status, ())
 

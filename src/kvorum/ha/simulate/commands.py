@@ -48,7 +48,7 @@ WORDS: Mapping[str, Mapping[str, str | Collection[str]]] = {
 def read_command(
     where: str, data: object, nodes: Collection[str], services: set[str], notes: list[str]
 ) -> dict[str, Any]:
-    """Return a command with its arguments checked and converted. Raises ``WrongScenario``.
+    """Returns a command with its arguments checked and converted. Raises ``WrongScenario``.
 
     ``services`` contains the ids of the resources that exist at this point of the scenario. It is updated if
     the command adds or deletes a resource. A sentence is appended to ``notes`` for each ignored argument.
@@ -99,7 +99,7 @@ def _word(
 
 
 def checked_sid(where: str, sid: str) -> str:
-    """Return ``sid`` if it is a valid resource id. Raises ``WrongScenario`` otherwise."""
+    """Returns ``sid`` if it is a valid resource id. Raises ``WrongScenario`` otherwise."""
     kind, _, number = sid.partition(":")
     if kind not in ("vm", "ct", "fa") or not (number.isascii() and number.isdigit()):
         raise WrongScenario(f"{where}: '{sid}' is no resource. Write an id such as vm:100.")

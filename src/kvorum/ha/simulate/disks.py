@@ -68,11 +68,11 @@ class Disks:
         return found
 
     def coverage(self) -> frozenset[tuple[str, str]]:
-        """Return a (resource id, node) pair for each complete replica."""
+        """Returns a (resource id, node) pair for each complete replica."""
         return frozenset((sid, node) for sid in self.volumes for node in self.copies(sid))
 
     def possible(self, sid: str, members: Collection[str]) -> bool:
-        """Return whether one of the members has the guest's data or a complete replica."""
+        """Returns whether one of the members has the guest's data or a complete replica."""
         return self.places[self.volumes[sid]] in members or any(node in members for node in self.copies(sid))
 
     def check_choices(

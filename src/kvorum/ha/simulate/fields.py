@@ -31,7 +31,7 @@ class Fields:
         return iter(self.values)
 
     def unknown(self, *known: str) -> list[str]:
-        """Return a sentence for each field that is not in ``known``."""
+        """Returns a sentence for each field that is not in ``known``."""
         names = ", ".join(known)
         return [
             f"{self.where} has an unknown field '{each}', which is ignored. Known are {names}."
@@ -40,17 +40,17 @@ class Fields:
         ]
 
     def has(self, name: str) -> bool:
-        """Return whether the field is present."""
+        """Returns whether the field is present."""
         return name in self.values
 
     def any(self, name: str) -> Any:
-        """Return a required field of any type."""
+        """Returns a required field of any type."""
         if name not in self.values:
             raise WrongScenario(f"{self.where} has no '{name}'. Add it.")
         return self.values[name]
 
     def text(self, name: str, default: str | None = None, choices: Collection[str] = ()) -> str:
-        """Return a string field, which is required without a ``default``. ``choices`` limits its values."""
+        """Returns a string field, which is required without a ``default``. ``choices`` limits its values."""
         found = default if default is not None and name not in self.values else self.any(name)
         if not isinstance(found, str) or (choices and found not in choices):
             hint = f"Choose one of {', '.join(sorted(choices))}." if choices else "Write a text."
@@ -58,21 +58,21 @@ class Fields:
         return found
 
     def number(self, name: str, default: float | None = None) -> float:
-        """Return a field as a number of 0 or more. The number may also be written as a string."""
+        """Returns a field as a number of 0 or more. The number may also be written as a string."""
         found = default if default is not None and name not in self.values else self.any(name)
         return number(f"{self.where}: '{name}'", found)
 
     def flag(self, name: str, *, default: bool = False) -> bool:
-        """Return whether a field is set: true, 1 or "1"."""
+        """Returns whether a field is set: true, 1 or "1"."""
         return bool(self.number(name, float(default)))
 
     def part(self, name: str) -> Fields:
-        """Return a nested object, or an empty one if the field is missing."""
+        """Returns a nested object, or an empty one if the field is missing."""
         where = name if self.where == SCENARIO else f"{self.where}, {name}"
         return Fields(where, self.values.get(name, {}))
 
     def list(self, name: str) -> list[Any]:
-        """Return a list field, or an empty list if the field is missing."""
+        """Returns a list field, or an empty list if the field is missing."""
         found = self.values.get(name, [])
         if not isinstance(found, list):
             raise WrongScenario(f"{self.where}: '{name}' is {_shown(found)}. Write a list.")
@@ -80,7 +80,7 @@ class Fields:
 
 
 def number(where: str, value: object) -> float:
-    """Return ``value`` as a number of 0 or more. Raises ``WrongScenario``."""
+    """Returns ``value`` as a number of 0 or more. Raises ``WrongScenario``."""
     try:
         found = float(value) if isinstance(value, str | int | float) else math.nan
     except ValueError:

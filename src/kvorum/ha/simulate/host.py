@@ -77,15 +77,15 @@ class Host:
     _deciding: bool = False
 
     def clock(self) -> float:
-        """Return the node's monotonic time."""
+        """Returns the node's monotonic time."""
         return (self.world.now - self.booted) * self.rate + 1000.0
 
     def files(self) -> Shown:
-        """Return HA's state as this node's store shows it."""
+        """Returns HA's state as this node's store shows it."""
         return self.world.store.shown[self.name]
 
     def sees_cluster(self) -> bool:
-        """Return whether the node receives changes of corosync.conf."""
+        """Returns whether the node receives changes of corosync.conf."""
         view = self.world.store.views[self.name]
         return view is not None and view.quorate and self.name not in self.world.store.broken
 
@@ -95,7 +95,7 @@ class Host:
         return self.fast or self.timeout <= FAST.watchdog
 
     def present(self) -> set[str]:
-        """Return the guests whose process is here. This includes those paused for a migration."""
+        """Returns the guests whose process is here. This includes those paused for a migration."""
         if not self.world.moving:
             return self.running
         return self.running | {sid for sid, source in self.world.moving.items() if source == self.name}

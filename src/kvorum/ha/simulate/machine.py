@@ -58,7 +58,7 @@ class Failures:
         self._counts = Counter[tuple[str, str]]()
 
     def happens(self, resource: Resource, action: str, node: str) -> bool:
-        """Return whether the action fails this time."""
+        """Returns whether the action fails this time."""
         if not resource.sid.startswith("fa:"):
             return False
         digits = [int(digit) for digit in resource.sid.removeprefix("fa:").ljust(6, "0")]

@@ -157,7 +157,7 @@ class World:
     # Messages
 
     def reaches(self, source: Host, target: Host) -> bool:
-        """Return whether ``source``'s heartbeats reach ``target``, directly or through the store."""
+        """Returns whether ``source``'s heartbeats reach ``target``, directly or through the store."""
         if self.direct[source.name] == self.direct[target.name]:
             return True
         side, view = self.side[source.name], self.store.views[source.name]
@@ -259,7 +259,7 @@ class World:
             self._device_side, self._device_since = winner, self.now + FORMING_SECONDS[1]
 
     def _keeps_view(self, name: str, members: frozenset[str]) -> bool:
-        """Return whether a node still has an intact view of ``members`` that relies on the device's vote."""
+        """Returns whether a node still has an intact view of ``members`` that relies on the device's vote."""
         view = self.store.views[name]
         return (
             view is not None and view.by_device and view.members == members and name not in self.store.broken
@@ -268,7 +268,7 @@ class World:
     # Guests
 
     def located(self, homes: Mapping[str, Owner]) -> dict[str, Resource]:
-        """Return the resources by id, each with ``node`` set to the node that has its configuration."""
+        """Returns the resources by id, each with ``node`` set to the node that has its configuration."""
         if homes is not self._homes:
             self._homes = homes
             self._located = {sid: replace(each, node=homes[sid].node) for sid, each in self.resources.items()}
@@ -298,7 +298,7 @@ class World:
             self.start(self.hosts[target], sid)
 
     def ready(self, node: str) -> bool:
-        """Return whether a node may run guests now."""
+        """Returns whether a node may run guests now."""
         host = self.hosts[node]
         self.watch(host)
         works = host.power and not host.frozen and host.armed and host.liveness is not None
@@ -364,7 +364,7 @@ class World:
             self.reconnect()
 
     def _well(self, host: Host) -> bool:
-        """Return whether a majority can confirm the node's heartbeats now."""
+        """Returns whether a majority can confirm the node's heartbeats now."""
         if host.liveness is None or host.name in self.store.files.records:
             return False
         confirming = [
@@ -385,7 +385,7 @@ class World:
         return host.liveness.ballots.majority(confirming, device=device)
 
     def services(self) -> dict[str, dict[str, str]]:
-        """Return the state and the node of each resource."""
+        """Returns the state and the node of each resource."""
         resources = self.store.files.status.resources
         return {sid: {"state": str(each.state), "node": each.node} for sid, each in resources.items()}
 
@@ -428,7 +428,7 @@ class World:
                 raise Violation(self, f"{much}: {status}")
 
     def _keeps(self, node: str, members: frozenset[str]) -> bool:
-        """Return whether a non-member keeps its guests, because it runs some and its heartbeats arrive."""
+        """Returns whether a non-member keeps its guests, because it runs some and its heartbeats arrive."""
         host = self.hosts[node]
         heard = any(self.reaches(host, self.hosts[name]) for name in members)
         return node not in members and heard and bool(host.running) and host.liveness is not None

@@ -196,7 +196,7 @@ async def delete(ctx: Context, p: DeleteParameters) -> None:
 
 
 def rows(store: Store) -> list[Row]:
-    """Return all jobs as rows of the API."""
+    """Returns all jobs as rows of the API."""
     file, found = store.read(FILE), []
     for section in sections.parse(file.text) if file else ():
         guest, _, number = section.id.partition("-")
@@ -214,7 +214,7 @@ def rows(store: Store) -> list[Row]:
 
 
 def one(ctx: Context, id: str) -> Row:
-    """Return the row of one job that the caller may see. Raises ``KvorumError``."""
+    """Returns the row of one job that the caller may see. Raises ``KvorumError``."""
     for row in rows(ctx.store):
         if row["id"] == id and ctx.allowed(f"/vms/{row['guest']}", "VM.Audit"):
             return row

@@ -130,7 +130,7 @@ async def clone_point(ctx: Context, p: CloneParameters) -> Work:
 
 
 def _job(ctx: Context, id: str) -> Job:
-    """Return a job that the caller may see. Raises ``KvorumError``."""
+    """Returns a job that the caller may see. Raises ``KvorumError``."""
     one(ctx, id)
     job = jobs(ctx.store).get(id)
     if job is None:

@@ -65,7 +65,7 @@ async def points(ctx: Context, p: ReplicaPath) -> list[dict[str, object]]:
 
 
 def point_rows(replica: Replica | None) -> list[dict[str, object]]:
-    """Return the restore points as rows of the API, the newest first."""
+    """Returns the restore points as rows of the API, the newest first."""
     if replica is None:
         return []
     sizes = space(replica)

@@ -218,7 +218,7 @@ async def boot_test(ctx: Context, p: NodeJob) -> Work:
 
 
 def _told(result: Result | None) -> Row:
-    """Return the columns of a boot test in a job's row."""
+    """Returns the columns of a boot test in a job's row."""
     if result is None:
         return {}
     return {"boot_tested": int(result.at), "boot_ok": result.ok, "boot_text": result.text}

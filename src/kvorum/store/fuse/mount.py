@@ -114,7 +114,7 @@ async def _unmount(place: Path) -> None:
 
 
 def _left_mounted(place: Path) -> int:
-    """Return how many FUSE mounts are at ``place`` (proc_pid_mountinfo(5)). Blocks."""
+    """Returns how many FUSE mounts are at ``place`` (proc_pid_mountinfo(5)). Blocks."""
     found = 0
     for line in Path("/proc/self/mountinfo").read_text().splitlines():
         mount, _, kind = line.partition(" - ")

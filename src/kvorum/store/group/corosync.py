@@ -346,7 +346,7 @@ class CorosyncGroup:
         self._settling = asyncio.get_running_loop().call_later(seconds, self._settled)
 
     def _place(self) -> str:
-        """Return the ring and the group's members as text."""
+        """Returns the ring and the group's members as text."""
         return f"{self._ring} {sorted(address.nodeid for address in self._members)}"
 
     def _forget_settled(self) -> None:
