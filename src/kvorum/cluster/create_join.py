@@ -293,9 +293,9 @@ async def recover(cluster: Cluster, log: Log) -> None:
     if kind == CREATE.kind:
         await _go_on(CREATE, Creation(cluster, notes), cluster.journal, notes, log, state)
     elif kind == JOIN.kind:
-        from kvorum.cluster.peer import peer_of_notes  # loads aiohttp, which is rarely needed
+        from kvorum.cluster.peer import NotedPeer  # loads aiohttp, which is rarely needed
 
-        joining = Joining(cluster, peer_of_notes(cluster.store.node, notes), notes)
+        joining = Joining(cluster, NotedPeer(cluster.store.node, notes), notes)
         await _go_on(_join_plan(notes), joining, cluster.journal, notes, log, state)
 
 

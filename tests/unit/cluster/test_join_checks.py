@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from kvorum.cluster import join_checks
-from kvorum.cluster.join_checks import check_cluster, cluster_guests
+from kvorum.cluster import peer
+from kvorum.cluster.peer import check_cluster, cluster_guests
 from kvorum.core.errors import Conflict, KvorumError
 
 
@@ -44,7 +44,7 @@ def silent(monkeypatch: pytest.MonkeyPatch) -> dict[str, list[int]]:
     async def silent_links(own: object, nodes: object) -> dict[str, list[int]]:
         return found
 
-    monkeypatch.setattr(join_checks, "silent_links", silent_links)
+    monkeypatch.setattr(peer, "silent_links", silent_links)
     return found
 
 

@@ -1,6 +1,6 @@
 """API methods that create a cluster and join one.
 
-A join first asks the cluster whether it is possible (``join_checks``), then takes the steps in
+A join first asks the cluster whether it is possible (``peer``), then takes the steps in
 ``cluster.create_join``. One of these steps calls a node of the cluster, which answers in ``admitting``, or in
 ``tokens`` if the join uses a token.
 """
@@ -11,7 +11,6 @@ from kvorum.access import Authentication
 from kvorum.cluster.admission import JOIN_API_VERSION, check_failed, create_refusals, join_refusals
 from kvorum.cluster.create_join import Cluster, create, join, refuse_meanwhile
 from kvorum.cluster.guest_import import GuestImport, clashes, left_behind, settings_left_behind
-from kvorum.cluster.join_checks import check_cluster, cluster_guests
 from kvorum.cluster.join_token import new_secret, read_ticket
 from kvorum.cluster.link_options import Link, addresses, priorities
 from kvorum.cluster.methods.models import (
@@ -20,7 +19,7 @@ from kvorum.cluster.methods.models import (
     Peer,
     configured,
 )
-from kvorum.cluster.peer import RemotePeer
+from kvorum.cluster.peer import RemotePeer, check_cluster, cluster_guests
 from kvorum.cluster.qdevice.device import misfit
 from kvorum.cluster.qdevice.follower import DeviceFollower
 from kvorum.cluster.remote import RemoteNode, peer_fingerprint
