@@ -1,7 +1,8 @@
-"""High availability: starts the guests of a dead node on other nodes, and never on two nodes at once.
+"""Implements high availability (HA), which restarts the guests of a dead node on other nodes.
 
-The decisions are pure functions: they read no clock, send nothing and write nothing. The daemons do the I/O
-and call these functions:
+HA never lets a guest run on two nodes at once. Its decisions are pure functions, which read no clock, send
+nothing and write nothing. Two daemons do the I/O and call these functions: the cluster resource manager (CRM)
+and each node's local resource manager (LRM).
 
     facts = Facts(nodes, resources, constraints, scheduler, orders)
     decisions = decide(status, facts)                   # the CRM, for the whole cluster

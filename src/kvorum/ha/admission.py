@@ -35,7 +35,7 @@ class Cause(StrEnum):
     REPLICA = "replica"
     """No other node has a complete replica of the resource's disks."""
     APART = "apart"
-    """Every allowed node already has a resource that must not share a node with this one."""
+    """A rule keeps the resource apart from certain others, and every allowed node runs one of them."""
     MEMORY = "memory"
 
 
@@ -54,16 +54,19 @@ class Outlook:
     moves: Mapping[str, str]
     """Maps the id of each resource on the failed node to its new node, if it would get one."""
     shortages: Mapping[str, Shortage]
-    """The resources that would find no node, or none with enough free memory, each with the reason."""
+    """The resources that would fit on no other node. Maps each resource id to the reason."""
 
 
 def admission(status: ManagerStatus, facts: Facts) -> tuple[Outlook, ...]:
-    """Returns an ``Outlook`` for each node with a resource that would fit nowhere else if the node failed."""
+    """Returns an ``Outlook`` for each node whose failure would cause a shortage.
+
+    A shortage means that one of the node's resources would fit on no other node.
+    """
     return tuple(each for each in outlooks(status, facts) if each.shortages)
 
 
 def outlooks(status: ManagerStatus, facts: Facts) -> tuple[Outlook, ...]:
-    """Returns what happens if a node fails, for each node that is online or has resources."""
+    """Returns an ``Outlook`` for the failure of each node that is online or has resources."""
     board, statuses = _survey(status, facts)
     on_node: dict[str, list[str]] = {name: [] for name in board.nodes}
     for sid in sorted(statuses):

@@ -1,11 +1,12 @@
-"""Decides what a node's LRM does for its resources, from the manager's record and the running guests.
+"""Decides which guests a node's LRM starts, stops or moves.
 
     agent, jobs = plan(agent, status, resources, running)
-    for job in jobs:                                       # at the same time
+    for job in jobs:                                       # the jobs may run concurrently
         agent = finish(agent, job, succeeded, resources)
     report(agent.mode, agent.results)                      # the manager reads it in its next round
 
-The LRM calls ``plan`` whenever the record or a guest changes. It starts a guest only while it holds a lease
+The LRM (local resource manager) compares the manager's record with the guests that really run on its node. It
+calls ``plan`` whenever the record or a guest changes. It starts a guest only while it holds a lease
 (``kvorum.ha.lease``).
 """
 
@@ -26,7 +27,7 @@ class Policy(StrEnum):
     """What happens to the guests of a node that shuts down (``ha: shutdown_policy`` in datacenter.cfg)."""
 
     CONDITIONAL = "conditional"
-    """After a power-off, HA recovers the guests on other nodes. In a reboot, they wait for their node."""
+    """If the node powers off, HA restarts the guests on other nodes. If it reboots, they wait for it."""
     FREEZE = "freeze"
     """The guests stay off until their node is back."""
     FAILOVER = "failover"
@@ -91,7 +92,10 @@ def leave(agent: Agent, why: Leaving, policy: Policy) -> Agent:
 
 
 def with_mode(agent: Agent, status: ManagerStatus) -> Agent:
-    """Returns the LRM's state with the mode that the manager's record asks for. This needs no lease."""
+    """Returns the LRM's state with its ``mode`` updated from the manager's record.
+
+    The LRM may call this even while it has no lease.
+    """
     return replace(agent, mode=_mode(agent, status))
 
 
@@ -109,7 +113,7 @@ def plan(
     jobs: list[Job] = []
     if agent.leaving in (Leaving.REBOOT, Leaving.POWER_OFF) and agent.mode is not Mode.MAINTENANCE:
         jobs = [Job(Action.STOP, sid, "") for sid in sorted(running) if sid in status.resources]
-        if agent.mode is Mode.RESTART:  # moves that have not begun would keep the LRM from ending
+        if agent.mode is Mode.RESTART:  # skip moves that have not begun, or the LRM could never exit
             unmoved = [each.uid for sid, each in own.items() if each.state in MOVING and sid not in running]
             results = dict.fromkeys(unmoved, Result.IGNORED) | results
     elif agent.mode is not Mode.DISARM:
@@ -125,7 +129,7 @@ def plan(
 
 
 def _next(agent: Agent, sid: str, status: Status, owner: str, runs: bool) -> Job | Result | None:
-    """Returns the job that a resource needs now, or the result of its order if no job is needed.
+    """Returns the next job for a resource or, if no job is needed, the result to report to the manager.
 
     Returns ``None`` if there is nothing to do or report. ``owner`` is the node that has the guest's
     configuration, and ``runs`` is whether the guest runs on this node.
@@ -177,7 +181,8 @@ def finish(agent: Agent, job: Job, succeeded: bool, resources: Mapping[str, Reso
 def needs_lease(agent: Agent, status: ManagerStatus, running: Collection[str]) -> bool:
     """Returns whether the node needs a lease, because it runs resources or is about to run some.
 
-    The watchdog resets only nodes that need a lease. No node needs one while its LRM is disarmed.
+    Only a node that needs a lease can be reset by its watchdog. The result is always ``False`` while the LRM
+    is disarmed.
     """
     if agent.mode is Mode.DISARM:
         return False
@@ -188,17 +193,19 @@ def needs_lease(agent: Agent, status: ManagerStatus, running: Collection[str]) -
 
 
 def may_disarm(running: Collection[str], *, final: bool) -> bool:
-    """Returns whether a node that needs no lease may disarm its watchdog.
+    """Returns whether a node may disarm its watchdog, given that it needs no lease any more.
 
-    The node learns from the manager's record that it needs no lease. ``final`` is whether the store has
-    confirmed that record. A node with running guests must wait for the confirmation: if the record were
-    rolled back, the manager could start these guests on other nodes too.
+    The node learns from the manager's record that it needs no lease. But an unconfirmed record can still be
+    rolled back. ``final`` is whether the store has confirmed the record.
+
+    A node with running guests must wait for the confirmation. After a rollback, the manager would still rely
+    on the watchdog, and could start these guests a second time on other nodes.
     """
     return final or not running
 
 
 def may_end(agent: Agent, status: ManagerStatus, running: Collection[str]) -> bool:
-    """Returns whether an LRM that was told to exit has finished its work and may exit now."""
+    """Returns whether an exiting LRM has finished its work, so that its process may end now."""
     own = {sid: each for sid, each in status.resources.items() if each.node == agent.node}
     if agent.leaving is not Leaving.RESTART and any(sid in running for sid in status.resources):
         return False
@@ -222,8 +229,13 @@ def _mode(agent: Agent, status: ManagerStatus) -> Mode:
 def _guests_stay(agent: Agent, status: ManagerStatus) -> bool:
     """Returns whether an exiting LRM in maintenance mode should stop waiting for its guests to move away.
 
-    This is the case if only the daemon restarts, or if the node reboots during an administrator's maintenance
-    and no other node can take the remaining guests. Returns ``False`` if no active guests remain.
+    The LRM stops waiting in two cases:
+
+    - Only the daemon restarts, and the node stays up.
+    - An administrator has put the node into maintenance, the node now reboots, and no other node can take the
+      remaining guests.
+
+    Returns ``False`` if no active guests remain.
     """
     left = [each for each in status.resources.values() if each.node == agent.node and each.state not in _IDLE]
     if agent.leaving is Leaving.REBOOT and agent.node in status.maintenance:
@@ -232,10 +244,11 @@ def _guests_stay(agent: Agent, status: ManagerStatus) -> bool:
 
 
 def _has_no_target(status: Status) -> bool:
-    """Returns whether the manager has found no other node for a resource whose node is in maintenance.
+    """Returns whether a resource is stuck on a node in maintenance, because no other node can take it.
 
-    The manager sets ``maintenance_node`` and begins the move in the same round. So if that field is set, the
-    resource is still ``started`` and no move has failed, the manager found no target.
+    The manager does not record this directly. It sets ``maintenance_node`` when it notices the maintenance,
+    and begins the move in the same round if it finds a target. So a resource has no target if that field is
+    set, its state is still ``started``, and no move has failed.
     """
     unmoved = status.state is State.STARTED and status.maintenance_node == status.node
     return unmoved and not status.failed_moves

@@ -26,19 +26,19 @@ def imbalance(loads: Collection[float]) -> float:
 
 
 def _imbalance(count: int, total: float, squares: float) -> float:
-    """Returns the imbalance of ``count`` loads with this sum and this sum of squares."""
+    """Returns the imbalance of ``count`` loads, computed from their sum and the sum of their squares."""
     if count < 2 or total <= 0:
         return 0.0
     mean = total / count
-    # Rounded, so that the order of additions does not decide between equal moves.
+    # Round the result, so that floating-point errors don't decide between equally good moves.
     return round(math.sqrt(max(squares / count - mean * mean, 0.0)) / mean, 6)
 
 
 def rebalance(round: Round) -> None:
     """Order one move if the load has been uneven for long enough.
 
-    The move must reduce the imbalance by at least ``Scheduler.margin``. Its source is the most loaded node
-    that has a suitable resource.
+    The move must reduce the imbalance by at least ``Scheduler.margin``. The search for a resource to move
+    begins on the most loaded node, and continues with the less loaded ones.
     """
     scheduler = round.facts.scheduler
     if not (scheduler.by_load and scheduler.auto_rebalance):
@@ -72,10 +72,10 @@ def _order(round: Round, best: _Candidate) -> None:
 
 
 def _bundle(round: Round, leader: str) -> list[str]:
-    """Returns the ids of the started resources that must move together with ``leader``, including itself.
+    """Returns the ids of ``leader`` and of the started resources that must move together with it.
 
-    The list is empty if they are on different nodes. It is also empty unless ``leader`` has the first of the
-    sorted ids, so that each set is considered only once.
+    The list is empty if these resources are on different nodes. It is also empty if one of their ids sorts
+    before ``leader``, so that the caller considers each group only once.
     """
     together = round.facts.constraints.together.get(leader, frozenset((leader,)))
     members = sorted(sid for sid in together if sid in round.statuses)
@@ -85,7 +85,7 @@ def _bundle(round: Round, leader: str) -> list[str]:
 
 
 def _candidates(round: Round, source: str, loads: dict[str, float]) -> list[_Candidate]:
-    """Returns the allowed moves away from node ``source``, each with the imbalance that it would leave."""
+    """Returns the allowed moves away from node ``source``, each with the resulting imbalance."""
     board, found = round.board, []
     total, squares = sum(loads.values()), sum(load * load for load in loads.values())
     mean = total / len(loads)

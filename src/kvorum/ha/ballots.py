@@ -1,8 +1,9 @@
-"""Counts majorities safely while votes or members change.
+"""Counts majorities safely while nodes are added or removed, or their votes change.
 
-A *ballot* is the distribution of votes in one version of corosync.conf. While only some nodes have applied a
-new ballot, two disjoint groups of nodes could each see a majority. So after a change, every decision needs a
-majority under both the old and the new ballot, until all nodes have confirmed the new one.
+A *ballot* is the distribution of votes in one version of corosync.conf. The nodes don't all apply a new
+ballot at the same moment. In between, one group of nodes could have a majority under the old ballot, and a
+separate group under the new one. So every decision needs a majority under both ballots, until all nodes have
+confirmed the new one.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ class Ballot(NamedTuple):
     """The votes of all nodes, as in one version of corosync.conf."""
 
     version: int
-    """The ``config_version`` of that corosync.conf."""
+    """The ``config_version`` in corosync.conf."""
     votes: Mapping[str, int]
     device_votes: int = 0
     """The votes of the quorum device."""
@@ -30,7 +31,7 @@ class Ballots:
     """The ballots that some node may still use, the newest last."""
 
     def __init__(self, ballots: Sequence[Ballot]) -> None:
-        """Start with the current ballot and any older ballots that the daemon saved before it restarted."""
+        """Begin with ``ballots``: the current ballot, plus any older ones saved before a daemon restart."""
         assert ballots, "a cluster has a ballot"
         self.kept = tuple(sorted(ballots, key=lambda ballot: ballot.version))
         """The ballots in use, oldest first.
@@ -51,7 +52,7 @@ class Ballots:
             self.kept = (*self.kept, ballot)
 
     def know(self, node: str, version: int) -> None:
-        """Record that ``node`` knows the ballot ``version``, and drop ballots that no node uses any more."""
+        """Record that ``node`` has applied the ballot ``version``, and drop the ballots that no node uses."""
         if self._known.get(node, 0) >= version:
             return
         self._known[node] = version

@@ -1,11 +1,11 @@
-"""Changes the HA files: reads, edits and writes them in one transaction of the store.
+"""Reads, edits and writes the HA configuration files, each change in one transaction of the store.
 
     def edit(files: Draft) -> None:
         files.resources = files.resources.removed("vm:100")
 
     await change(store, edit, who="root@pam")
 
-Orders to the HA manager are written here too (``give``).
+The module also queues orders for the HA manager (``give``).
 """
 
 from __future__ import annotations
@@ -40,7 +40,10 @@ class Draft:
         return compile_rules([*config.rules(self.rules).entries.values(), *self.of_groups()], nodes)
 
     def of_groups(self) -> list[NodeAffinity]:
-        """Convert the groups to node rules. A group is skipped if rules.cfg already uses its rule's name."""
+        """Returns the groups, converted to node rules.
+
+        A group is skipped if rules.cfg already has a rule with the name that the group's rule would get.
+        """
         resources: list[Resource] = list(config.resources(self.resources).entries.values())
         named = {section.id for section in self.rules.file.sections}
         found = group_rules(config.groups(self.groups).entries.values(), resources)
@@ -74,10 +77,10 @@ def parse_record(file: File | None) -> ManagerStatus:
 async def change(
     store: Store, edit: Callable[[Draft], T], *, who: str, path: str = "", digest: str | None = None
 ) -> T:
-    """Apply ``edit`` to the present files and write its changes, all or nothing.
+    """Apply ``edit`` to the current HA files, and write all its changes in one transaction.
 
-    With ``digest``, the file at ``path`` must still have this SHA-1. Raises the errors of ``edit`` and of
-    ``Store.transact``, and ``Conflict`` if others keep changing the same files.
+    If ``digest`` is given, the file at ``path`` must still have this SHA-1. Raises ``Conflict`` if other
+    writers keep changing the same files. Errors from ``edit`` and ``Store.transact`` are passed on.
     """
 
     def plan() -> tuple[list[Operation], list[Expect], T]:
@@ -114,17 +117,17 @@ def arming(store: Store) -> bool:
 
 
 def need_armed(store: Store, what: str) -> None:
-    """Raise ``KvorumError`` if HA is disarmed and no order to arm it is waiting.
+    """Raise ``KvorumError`` if HA is disarmed, except if an order to arm it is already queued.
 
-    A disarmed manager would drop the caller's order. ``what`` describes that order in the error message, such
-    as ``move vm:100``.
+    Call this before you queue an order, because a disarmed manager would drop the order. ``what`` names the
+    order for the error message, for example ``move vm:100``.
     """
     if read_status(store).disarm is not None and not arming(store):
         raise KvorumError(f"Can't {what} while HA is disarmed; run 'ha-manager crm-command arm-ha' first.")
 
 
 async def give(store: Store, order: Order, *, who: str) -> None:
-    """Queue an order for the HA manager, which takes all orders in its next round.
+    """Queue an order for the HA manager, which processes all queued orders in its next round.
 
     Raises the errors of ``Store.transact``.
     """

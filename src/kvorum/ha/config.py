@@ -4,9 +4,10 @@
     found = resources(file)                      # by id; found.problems has a sentence for each mistake
     text = file.changed("vm:100", {"state": "stopped"}).render()
 
-Reading never fails: an invalid value is replaced by its default, and an unusable section is skipped. Only an
-invalid ``state`` is read as ``ignored`` instead, so that HA leaves the guest alone. An edit touches only the
-affected lines, and refuses invalid values.
+Reading never fails. An invalid value is replaced by its default, and an unusable section is skipped. The
+exception is an invalid ``state``, which is read as ``ignored`` so that HA leaves the guest alone.
+
+An edit touches only the affected lines, and refuses invalid values.
 """
 
 from __future__ import annotations
@@ -60,7 +61,10 @@ class HaFile:
         return self.file.render()
 
     def find(self, name: str) -> Section:
-        """Returns the section of a resource (``vm:100``), rule or group. Raises ``KvorumError``."""
+        """Returns the section of a resource (``vm:100``), rule or group.
+
+        Raises ``KvorumError`` if there is no such section.
+        """
         for section in self.file.sections:
             if self._name(section) == name:
                 return section
@@ -75,7 +79,11 @@ class HaFile:
         return self._checked(file, new, options)
 
     def changed(self, name: str, settings: Mapping[str, str], delete: Collection[str] = ()) -> HaFile:
-        """Returns the file with options of one section set or deleted. Raises ``KvorumError``."""
+        """Returns the file with the section ``name`` changed.
+
+        ``settings`` are the options to set, and ``delete`` lists the options to remove. Raises
+        ``KvorumError`` if the section is missing or a value is invalid.
+        """
         old = self.find(name)
         new = old.changed(settings, delete)
         return self._checked(self.file.replaced(old, new), new, settings)
@@ -129,12 +137,12 @@ def groups(file: HaFile) -> Found[Group]:
 
 
 def fence_devices(file: HaFile) -> Found[FenceDevice]:
-    """Returns the devices of ha/fence.cfg that switch nodes off."""
+    """Returns the fence devices in ha/fence.cfg, which can switch nodes off."""
     return _read(file, _fence_device)
 
 
 def problems(path: str, text: str) -> tuple[Problem, ...]:
-    """Returns the mistakes in the text of one of the files."""
+    """Returns the mistakes in ``text``, which is the content of the HA file at ``path``."""
     return _read(HaFile.parse(path, text), _READERS[path]).problems
 
 
@@ -175,7 +183,7 @@ class _Complaints:
             return default
 
     def number(self, key: str, default: int) -> int:
-        """Returns a whole number of 0 or more."""
+        """Returns the value of an option that must be a non-negative integer."""
         text = self._section.options.get(key)
         if text is None or (text.isascii() and text.isdigit()):
             return default if text is None else int(text)

@@ -1,11 +1,12 @@
-"""Builds the input of a CRM round from the store's state, and the transaction that writes its decisions.
+"""Builds the input for a round of the CRM's decisions, and turns the decisions into a transaction.
 
     nodes = {name: see(name, shown, judge, view, clock(), ...) for name in all_nodes}
     decisions = decide(shown.status, Facts(nodes, ...))
     transaction = write(decisions, nodes, shown, judge)
 
-The transaction expects the version of everything that the decisions were based on. So a takeover fails if the
-lost node was heard again: its fencing record is then deleted or has another version.
+The transaction fails if the manager's record has changed since the round began. The same goes for the fencing
+records and guest configurations that the decisions affect. For example, if a lost node comes back, its
+fencing record is deleted, and so a takeover of its guests fails.
 """
 
 from __future__ import annotations
@@ -19,15 +20,15 @@ from kvorum.ha.model import ManagerStatus, Mode, Node, Result
 from kvorum.ha.round import Decisions
 
 NEVER = 1 << 62
-"""The boot number that is recorded for a node whose heartbeats never arrived."""
+"""The boot number to write into a fencing record if no heartbeat has ever arrived from the node."""
 
 
 class Record(NamedTuple):
-    """A fencing record. While it exists, no node confirms the heartbeats of the node that it names."""
+    """A lost node's fencing record. While it exists, no other node echoes the lost node's new heartbeats."""
 
     version: int
     boot: int
-    """The lost node's latest boot number that the CRM knew. Only earlier versions of Kvorum use it."""
+    """The lost node's boot number, as last known to the CRM. Only earlier versions of Kvorum read it."""
 
 
 class Owner(NamedTuple):
@@ -51,7 +52,7 @@ class Shown:
 
 @dataclass(frozen=True, slots=True)
 class Transaction:
-    """The changes to write atomically, and the versions that they expect in the store."""
+    """The changes to write atomically, and the file versions that the store must still have."""
 
     status: ManagerStatus | None = None
     fence: Mapping[str, int] = field(default_factory=dict)
@@ -59,7 +60,7 @@ class Transaction:
     release: frozenset[str] = frozenset()
     """The nodes whose fencing record is deleted."""
     move: Mapping[str, str] = field(default_factory=dict)
-    """Maps the id of each resource whose configuration moves to its new node."""
+    """Maps the id of each resource that is taken over to the node that gets its configuration."""
     status_version: int | None = None
     record_versions: Mapping[str, int | None] = field(default_factory=dict)
     """The expected version of each node's fencing record. ``None`` means that the record must not exist."""
@@ -81,12 +82,14 @@ def see(
     results: Mapping[str, Result] | None = None,
     powered_off: int = 0,
 ) -> Node:
-    """Returns what the CRM knows about a node.
+    """Returns what the CRM knows about the node ``name``.
 
-    If ``members`` need the quorum device's vote for a majority, ``vote_since`` is the time since which no
-    other node can rely on that vote. ``mode`` and ``results`` come from the last report of the node's LRM. If
-    a fence agent has switched the node off, ``powered_off`` is the version that the node's fencing record had
-    at that time.
+    - ``members`` are the nodes in the quorate partition.
+    - ``vote_since`` is the time from which only this partition has had the quorum device's vote. It is
+      ``None`` if the partition doesn't depend on that vote.
+    - ``mode`` and ``results`` come from the last report of the node's LRM.
+    - ``powered_off`` is 0 unless a fence agent has switched the node off. In that case, it is the version of
+      the fencing record for which the agent ran.
     """
     record = shown.records.get(name)
     off = record is not None and (

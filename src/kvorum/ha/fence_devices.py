@@ -1,10 +1,11 @@
 """Defines the devices that switch nodes off, and the input of their fence agents.
 
-A *fence agent* is a program of Debian's package ``fence-agents``, one for each kind of device (BMC, power
-strip, hypervisor). It reads its options from standard input, one ``key=value`` in each line.
+A *fence agent* is a program from Debian's package ``fence-agents``. There is one for each kind of device,
+such as a BMC, a power strip or a hypervisor. An agent reads its options from standard input, one
+``key=value`` per line.
 
-Devices are tried level by level. All devices of a level must succeed, because a node with two power supplies
-is off only when both are cut.
+Each device has a *level*. HA tries the lowest level first, and the next level if that fails. All devices of a
+level must succeed, because a node with two power supplies is off only when both are cut.
 """
 
 from __future__ import annotations
@@ -39,9 +40,9 @@ def checked_agent(name: str) -> str:
 
 
 def parse_options(text: str) -> dict[str, str]:
-    """Parse an agent's options, such as ``ip=192.0.2.1,username=admin``. Raises ``ValueError``.
+    """Parse an agent's options, such as ``ip=192.0.2.1,username=admin``. Raises ``ValueError`` if invalid.
 
-    Passwords are stored separately, where only root can read them.
+    A password among the options is refused. Passwords are stored separately, where only root can read them.
     """
     found = {}
     for word in filter(None, (part.strip() for part in text.split(","))):

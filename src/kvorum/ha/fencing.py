@@ -1,17 +1,25 @@
 """Decides when a lost node's guests may start on other nodes.
 
-    judge.hear(beat, clock())                       # for each heartbeat, also this node's own
-    judge.silent("n3", members, clock())            # then write a fencing record
-    judge.fenced("n3", version, members, clock())   # then take its guests over
+    judge.hear(beat, clock())                       # for each heartbeat, including this node's own
+    judge.silent("n3", members, clock())            # if true, write a fencing record for n3
+    judge.fenced("n3", version, members, clock())   # if true, start n3's guests on other nodes
 
-A takeover is safe because any two majorities share a node. The lost node can renew its lease only if a
-majority echoes its heartbeats. The members, who also form a majority, report how long ago they last echoed a
-new heartbeat of the lost node. Every renewal would need one of these members, but none of them echoes a new
-heartbeat while the fencing record exists. So ``timing.fenced`` seconds after the most recent echo, the lease
-has ended and the watchdog has fired.
+A node may run HA guests only while it holds a lease. The lease is renewed whenever a majority of the nodes
+confirms ("echoes") one of the node's heartbeats. Without a lease, the node is reset by its watchdog.
 
-The transaction of the takeover expects the version of the fencing record. If the lost node is heard again,
-the record is deleted, and only one of the two transactions succeeds.
+Fencing uses this rule to stop a node that has become unreachable. The nodes that still have quorum are called
+the *members*. They take these steps:
+
+1. The manager writes a *fencing record* for the lost node into the store.
+2. Each member sees the record and stops echoing new heartbeats of the lost node. The members are a majority,
+   so the lost node can't renew its lease without them.
+3. Each member reports how long ago it sent its last new echo to the lost node.
+4. When all of these echoes are older than ``timing.fenced`` (12 seconds by default), the lease has expired
+   and the watchdog has fired. The manager then moves the guests to other nodes. This is the *takeover*.
+
+If the lost node comes back during the wait, the manager deletes the fencing record. The takeover is a
+transaction that requires the record to be unchanged. So either the node keeps its guests or the takeover
+succeeds, but never both.
 """
 
 from __future__ import annotations
@@ -24,7 +32,7 @@ from kvorum.ha.timing import Timing
 
 
 class Judge:
-    """Decides from the members' heartbeats whether a node is silent, fenced or restarted."""
+    """Decides from the nodes' heartbeats whether a node is silent, has been fenced, or has rebooted."""
 
     def __init__(self, ballots: Ballots, timing: Timing) -> None:
         self._ballots, self._timing = ballots, timing
@@ -37,29 +45,30 @@ class Judge:
             self._latest[beat.node] = (now, beat)
 
     def life(self, node: str) -> Incarnation | None:
-        """Returns the newest incarnation of ``node`` that any node has heard."""
+        """Returns the newest incarnation of ``node`` that appears in any heartbeat, or ``None``."""
         known = self._latest.get(node)
         lives = [known[1].life] if known else []
         lives += [beat.echoes[node][0] for _, beat in self._latest.values() if node in beat.echoes]
         return max(lives, default=None)
 
     def age(self, node: str, now: float) -> float:
-        """Returns how many seconds ago any node last heard ``node``, as far as is known."""
+        """Returns the seconds since any node last received a heartbeat from ``node``, or 0 if unknown."""
         ages = [
             beat.reports[node].heard + now - at for at, beat in self._latest.values() if node in beat.reports
         ]
         return min(ages, default=0.0)
 
     def restarted(self, node: str, record: int, members: Collection[str]) -> bool:
-        """Returns whether the node has restarted since it last had a lease.
+        """Returns whether ``node`` has rebooted since it last had a lease, and so runs no HA guest.
 
-        A lease needs the echoes of a majority, and any two majorities share a node. So if the node's current
-        boot number is higher than every boot number that a majority of members echoes, the node has had no
-        lease since it booted.
+        Each echo includes the boot number of the echoed heartbeat. This method collects the echoes that a
+        majority has sent to ``node``. If the node's current boot number is higher than the numbers in all
+        these echoes, no majority has echoed a heartbeat since the node booted. So the node has had no lease
+        since then.
 
-        Only members that obey the fencing record with the version ``record`` count, because they echo no
-        newer heartbeats. A member that has no echo for the node does not count, because it may have forgotten
-        an earlier echo.
+        ``record`` is the version of the node's fencing record. A member counts only if it has seen this
+        record, because only then has it stopped echoing new heartbeats. The member must also still have an
+        echo for the node. A member without one may have sent an echo earlier and forgotten it.
         """
         beats = [self._latest[member][1] for member in members if member in self._latest and member != node]
         echoing = {
@@ -75,9 +84,11 @@ class Judge:
     def silent(self, node: str, members: Collection[str], now: float) -> bool:
         """Returns whether ``node`` counts as lost, according to the reports of a majority.
 
-        For ``timing.silence`` seconds, each reporting member must have received either no heartbeat from the
-        node, or only heartbeats saying that it runs no resource. The second case is enough because a node
-        that is not a member can't start resources, so those assigned to it can move to other nodes.
+        Each reporting member must say one of two things about the last ``timing.silence`` seconds:
+
+        - No heartbeat has arrived from the node.
+        - The node's heartbeats have all said that it runs no HA guest. A node outside the quorate partition
+          can't start guests either, so it is safe to assign its guests to other nodes.
         """
         reports = self._reports(node, members, now)
         enough = self._ballots.majority(reports, device=True)
@@ -97,9 +108,11 @@ class Judge:
     ) -> float | None:
         """Returns the seconds until the node's lease has ended and its watchdog has fired.
 
-        Returns ``None`` if too few members report on the node. ``record`` is the version of the node's
-        fencing record. ``vote_since`` is the time since which no node outside ``members`` can rely on the
-        quorum device's vote.
+        ``record`` is the version of the node's fencing record. Returns ``None`` until a majority has seen
+        this record and stopped echoing the node.
+
+        ``vote_since`` matters only if the majority depends on the quorum device's vote. The lost node may
+        have used that vote to renew its lease until the time ``vote_since``, so the wait can't begin earlier.
         """
         reports = [each for each in self._reports(node, members, now).items() if each[1].record == record]
         usual = self._timing.fenced
@@ -108,11 +121,11 @@ class Judge:
         if not self._ballots.majority(confirmed):
             if vote_since is None or not self._ballots.majority(confirmed, device=True):
                 return None
-            left = max(left, vote_since + usual - now)  # the node may have relied on the vote until then
+            left = max(left, vote_since + usual - now)  # the lost node had the vote until vote_since
         return left
 
     def _reports(self, node: str, members: Collection[str], now: float) -> dict[str, Report]:
-        """Map each member to its latest report about ``node``, with the times adjusted to ``now``."""
+        """Returns each member's latest report about ``node``, with the times adjusted to ``now``."""
         found = {}
         for member in members:
             known = self._latest.get(member)

@@ -1,11 +1,12 @@
 """Implements heartbeats and their echoes, with which nodes confirm to each other that they are running.
 
 Once a second, each node sends a numbered heartbeat. The heartbeat includes an *echo* for each other node: the
-highest heartbeat number received from that node. A node that gets its own number back from a majority knows
-that the majority has heard it recently. This renews the node's lease (``lease``).
+highest heartbeat number received from that node. When a majority has echoed one of a node's heartbeats, the
+node's lease is renewed (see ``lease``).
 
-While the store has a *fencing record* for a node, the other nodes echo no newer heartbeat of that node, so
-its lease expires. ``fencing`` calculates the time of expiry from the age of the most recent echo.
+To fence a lost node, the manager writes a *fencing record* for it into the store. While the record exists,
+the other nodes echo no new heartbeats of the lost node, so its lease expires. The module ``fencing``
+calculates the time of expiry from the age of the most recent echo.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from typing import NamedTuple
 
 
 class Incarnation(NamedTuple):
-    """One run of a node's HA daemon. Echoes of an earlier incarnation don't count."""
+    """Identifies one run of a node's HA daemon. Echoes of heartbeats from an earlier run renew no lease."""
 
     boot: int
     """The boot number, which grows with each boot of the node."""
@@ -34,11 +35,14 @@ class Report(NamedTuple):
     confirmed: float
     """Seconds since the reporter last echoed a new heartbeat of the peer."""
     record: int
-    """The version of the fencing record that stops the reporter from echoing the peer, or 0 if none."""
+    """The version of the peer's fencing record as known to the reporter, or 0 if there is none.
+
+    While this is not 0, the reporter echoes no new heartbeats of the peer.
+    """
     idle: float = 0.0
-    """The seconds for which the peer has reported that it runs no resource."""
+    """For how many seconds the peer's heartbeats have been saying that it runs no HA guest."""
     certain: float | None = None
-    """Seconds until the peer is certain to be reset, if none of its later heartbeats is echoed.
+    """Seconds until the peer's watchdog has certainly reset it, assuming that it gets no further echoes.
 
     ``None`` if the reporter runs an earlier version of Kvorum.
     """
@@ -53,29 +57,33 @@ class Beat(NamedTuple):
     echoes: Mapping[str, tuple[Incarnation, int]]
     reports: Mapping[str, Report]
     ballot: int = 0
-    """The version of the newest ballot that the node uses."""
+    """The version of the newest ballot (distribution of votes) that the sender uses."""
     idle: bool = False
     """Whether no resource runs on the node."""
     fenced: float = 0.0
-    """Seconds after this heartbeat by which the sender is certain to be reset, unless it renews its lease.
+    """The sender's ``Timing.fenced``: its lease time, watchdog timeout and safety margin, added up.
 
-    0 if the sender runs an earlier version of Kvorum, which uses the default timeouts.
+    If this heartbeat is the last to renew the lease, the sender is reset within this many seconds. The value
+    is 0 if the sender runs an earlier version of Kvorum, which always uses the default timeouts.
     """
 
 
 class Echoes:
-    """The echoes that this node sends. It reads no clock: ``now`` is the node's own monotonic time."""
+    """Tracks the other nodes' heartbeats, and provides the echoes that this node sends back.
+
+    The class reads no clock. The caller passes this node's monotonic time as ``now``.
+    """
 
     def __init__(self, others: Collection[str], records: Mapping[str, int], now: float, usual: float) -> None:
-        """Start to track the heartbeats of the nodes in ``others``.
+        """Begin tracking the heartbeats of the nodes in ``others``.
 
-        ``records`` maps nodes to the versions of their fencing records. The caller must read these from the
-        store before it sends the first heartbeat. ``usual`` is the value of ``Timing.fenced`` to assume for
-        nodes whose heartbeats don't state one.
+        ``records`` maps nodes to the versions of their fencing records. The caller must read the records from
+        the store before it sends the first heartbeat. ``usual`` is the default of ``Timing.fenced``, which
+        applies if a heartbeat carries no value of its own.
         """
         self._usual = usual
         self._certain = dict.fromkeys(others, now + usual)
-        """For each node, the time by which it is certain to be reset if no later heartbeat is echoed."""
+        """For each node, the time by which it has certainly been reset, if it gets no further echoes."""
         self.numbers: dict[str, tuple[Incarnation, int]] = {}
         self._latest: dict[str, tuple[Incarnation, int]] = {}
         self._heard = dict.fromkeys(others, now)
@@ -99,7 +107,7 @@ class Echoes:
         if beat.node not in self._records:
             self.numbers[beat.node] = (beat.life, beat.number)
             self._raised[beat.node] = now
-            # An earlier heartbeat may have promised a longer time, and the lease may still depend on it.
+            # Never shorten the wait: the sender's lease may stem from an earlier, longer timeout.
             until = now + (beat.fenced or self._usual)
             self._certain[beat.node] = max(self._certain[beat.node], until)
 
@@ -120,21 +128,25 @@ class Echoes:
 
     @property
     def doubtful(self) -> dict[str, int]:
-        """The fencing records that are gone from the store but still in effect, as versions by node.
+        """The fencing records that were deleted from the store, but still keep this node from echoing.
 
-        Their deletion may still be rolled back. Send an empty transaction, and call ``settle`` with these
-        records when it is acknowledged.
+        The result maps each node to its record's version. The store could still roll the deletions back. To
+        rule that out, the caller sends an empty transaction, waits for the acknowledgement, and then passes
+        these records to ``settle``.
         """
         return {node: version for node, version in self._records.items() if node not in self._shown}
 
     def settle(self, records: Mapping[str, int]) -> None:
-        """Resume echoing the nodes in ``records``, unless the store has a fencing record for them again."""
+        """Resume echoing the nodes in ``records``, because the deletion of their fencing records is final.
+
+        A node is skipped if it has a new fencing record by now.
+        """
         for node, version in records.items():
             if node not in self._shown and self._records.get(node) == version:
                 del self._records[node]
 
     def confirms(self, node: str) -> bool:
-        """Returns whether this node echoes new heartbeats of ``node``. A fencing record prevents that."""
+        """Returns whether this node echoes new heartbeats of ``node``. A fencing record stops the echoes."""
         return node not in self._records
 
     def reports(self, now: float) -> dict[str, Report]:

@@ -1,8 +1,10 @@
-"""Measures how late a majority confirms this node's heartbeats, to decide whether a short lease is safe.
+"""Measures how long a majority takes to echo this node's heartbeats, to decide if a short lease is safe.
 
-jitter.see(clock(), lease.unconfirmed(clock()) - interval)      # before each heartbeat
-if why := jitter.obstacle():
-    ...     # the usual times are used
+    jitter.see(clock(), lease.unconfirmed(clock()) - interval)      # before each heartbeat
+    if why := jitter.obstacle():
+        ...     # keep the default timeouts
+
+If the echoes arrive too late, a short lease would expire and the watchdog would reset a healthy node.
 """
 
 from __future__ import annotations
@@ -12,13 +14,19 @@ from collections import deque
 MINUTES = 10
 """The number of minutes for which a delay is remembered."""
 MOST_S = 0.7
-"""The longest delay, in seconds, that a two-second lease survives even if the next heartbeat is lost."""
+"""The longest acceptable delay of an echo, in seconds.
+
+With this delay, a two-second lease still holds even if the next heartbeat is lost.
+"""
 OUTAGE_S = 5.0
-"""Delays of more seconds than this are ignored: they are outages, which would end a default lease too."""
+"""Delays above this many seconds are ignored. They are outages, which would end a default lease too."""
 
 
 class Jitter:
-    """Tracks the longest confirmation delay of heartbeats in each of the last ``MINUTES`` minutes."""
+    """Tracks how late heartbeats are echoed.
+
+    It keeps the longest delay of each minute for the last ``MINUTES`` minutes.
+    """
 
     def __init__(self) -> None:
         self._worst: deque[tuple[int, float]] = deque(maxlen=MINUTES)
@@ -35,9 +43,7 @@ class Jitter:
             self._worst.append((minute, delay))
 
     def obstacle(self) -> str:
-        """Returns why short timeouts could reset this node needlessly, or an empty string if they
-        are safe.
-        """
+        """Returns the reason why short timeouts are not safe for this node, or an empty string."""
         if len(self._worst) < 3:
             return "Its heartbeats were measured for less than two minutes."
         worst = max(delay for _, delay in self._worst)

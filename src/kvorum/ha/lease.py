@@ -1,9 +1,9 @@
-"""Implements the lease that a node needs to run resources, which the watchdog enforces.
+"""Implements the lease that a node needs to run resources. The watchdog resets the node if the lease ends.
 
     lease = Lease("n1", life, ballots, timing)
     number = lease.send(clock())             # once a second, before the heartbeat is sent
     lease.hear(beat)                         # for each heartbeat received
-    if lease.needs_device:                   # too few nodes confirm it
+    if lease.needs_device:                   # too few nodes echo the heartbeats
         await store.transact([], [no_record])
         lease.confirm_by_device(number)
     if lease.holds(clock()):                 # once a second, while the node needs the lease
@@ -11,13 +11,14 @@
         if not lease.holds(clock()):         # the process was paused in between
             reset_the_node()
 
-Once nodes with a majority of the votes have echoed a heartbeat, the lease lasts until ``timing.lease``
-seconds after that heartbeat was *sent*. An echo always comes later than the sending, so the lease ends at
-most ``timing.lease`` seconds after the most recent echo.
+The lease is renewed when nodes with a majority of the votes have confirmed ("echoed") a heartbeat. It then
+lasts ``timing.lease`` seconds, counted from when the heartbeat was *sent*. An echo always comes after its
+heartbeat. So the other nodes know that the lease ends at most ``timing.lease`` seconds after their last echo.
 
-A quorum device sends no echoes. Instead, an acknowledged transaction proves that this node was in the quorate
-partition after it sent the heartbeat. Another partition gets the device's vote only later, and waits long
-enough before it takes guests over (``fencing.Judge.fenced``).
+A quorum device has a vote, but sends no echoes. If a node needs that vote, it sends an empty transaction to
+the store after the heartbeat. The acknowledgement proves that the node still had quorum, and counts as the
+device's echo. If the device later gives its vote to another partition, that partition waits for this lease to
+expire before it takes guests over (``fencing.Judge.fenced``).
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ _KEPT = 16
 
 
 class Lease:
-    """One node's lease. It reads no clock: times are the node's own monotonic ones."""
+    """One node's lease. The class reads no clock, so the caller passes this node's monotonic time."""
 
     def __init__(
         self,
@@ -48,20 +49,20 @@ class Lease:
     ) -> None:
         """Create the lease of ``node``.
 
-        If the daemon has restarted without a reboot, ``until`` and ``watchdog`` restore the end of the
-        previous lease and its watchdog timeout.
+        A lease survives a restart of the daemon, but not a reboot. To continue a lease, pass its end as
+        ``until`` and its watchdog timeout as ``watchdog``.
         """
         self.until = until
         self.watchdog = watchdog or timing.watchdog
         """The longest allowed timeout of the watchdog while this lease runs, in seconds."""
         self._node, self._life, self._ballots, self._timing = node, life, ballots, timing
         self._sent: deque[tuple[int, float, float, float]] = deque(maxlen=_KEPT)
-        """For each sent heartbeat: its number, send time, resulting lease end, and watchdog timeout."""
+        """A tuple for each recent heartbeat: number, send time, lease end if confirmed, watchdog timeout."""
         self.number = 0
         """The number of the newest heartbeat."""
         self._echoes: dict[str, int] = {}
         self._by_device = 0
-        """The newest heartbeat that counts as confirmed by the quorum device."""
+        """The number of the newest heartbeat that counts as confirmed by the quorum device."""
 
     def send(self, now: float, timing: Timing | None = None) -> int:
         """Record that a heartbeat is about to be sent, and return its number.
@@ -75,7 +76,7 @@ class Lease:
         return self.number
 
     def hear(self, beat: Beat) -> None:
-        """Extend the lease if another node's heartbeat echoes a newer heartbeat of this node."""
+        """Record the echo in another node's heartbeat, and extend the lease if a majority has now echoed."""
         life, number = beat.echoes.get(self._node, (None, 0))
         if life == self._life and number > self._echoes.get(beat.node, 0):
             self._echoes[beat.node] = number
@@ -91,8 +92,9 @@ class Lease:
     def confirm_by_device(self, number: int) -> None:
         """Count the quorum device's vote for all heartbeats up to and including ``number``.
 
-        Call this only after the store has acknowledged a transaction that was sent after that heartbeat. The
-        transaction must have been conditional on this node having no fencing record.
+        Before this call, the caller must send a transaction and wait for the store's acknowledgement. The
+        transaction must be sent after heartbeat ``number``, and must require that this node has no fencing
+        record.
         """
         if number > self._by_device:
             self._by_device = number
@@ -108,7 +110,7 @@ class Lease:
         return now - next(sent, -math.inf)
 
     def _confirming(self, number: int) -> list[str]:
-        """Returns the nodes that have confirmed a heartbeat."""
+        """Returns this node and the nodes that have echoed heartbeat ``number`` or a later one."""
         return [self._node, *(node for node, echoed in self._echoes.items() if echoed >= number)]
 
     def _confirmed(self, number: int) -> bool:

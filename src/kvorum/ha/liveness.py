@@ -7,12 +7,14 @@
     if question := liveness.question:               # an empty transaction is needed
         liveness.answer(question, await store.transact([]))
 
-The LRM acts only on acknowledged changes, because the store may show a change that is rolled back later.
-Before it starts, stops or moves a guest, it calls ``may_act`` with the version of what it has read. If that
-version is not proven yet, ``may_act`` asks for an empty transaction.
+The store shows changes before they are final, and may still roll them back. The LRM must not act on such a
+change. So before it starts, stops or moves a guest, it calls ``may_act`` with the version of the data that it
+has read. If that version may not be final yet, the LRM sends an empty transaction. The acknowledgement proves
+that all earlier changes are final.
 
-The local store may also be out of date after a gap: a pause of the daemon, or a time without a lease. Other
-nodes may have taken guests over during the gap, so the LRM needs a new empty transaction after it.
+A *gap* is a time in which the daemon was paused or the node had no lease. During a gap, other nodes may have
+taken over this node's guests, and the local store may not show that yet. So after each gap, the LRM also
+waits for the acknowledgement of an empty transaction.
 """
 
 from __future__ import annotations
@@ -28,21 +30,25 @@ from kvorum.ha.timing import Timing
 
 
 class Question(NamedTuple):
-    """A request for an empty transaction. Its fields say what the store's acknowledgement would prove."""
+    """A request to send an empty transaction to the store.
+
+    The fields say what the LRM will know for certain once the store has acknowledged the transaction.
+    """
 
     gaps: int
-    """The number of gaps (daemon pauses, or periods without a lease) when the transaction was requested.
+    """How many gaps (daemon pauses, or periods without a lease) had occurred when the request was made.
 
-    The acknowledgement proves that the local store has caught up with what happened during these gaps.
+    The acknowledgement proves that the local store has caught up with all changes made during these gaps.
     """
     version: int
-    """The store's state at this version will not be rolled back."""
+    """The version of the store's data on which the LRM wants to act. The acknowledgement makes it final."""
     records: Mapping[str, int]
-    """The fencing records whose deletion the acknowledgement makes final, as versions by node."""
+    """The version of each deleted fencing record, by node. The acknowledgement makes the deletions final."""
     beat: int = 0
-    """If not 0, the quorum device's vote counts for the heartbeats up to this one.
+    """The number of a heartbeat that needs the quorum device's vote, or 0 if none does.
 
-    The transaction must then expect that this node has no fencing record.
+    The acknowledgement counts as the device's echo of this heartbeat and all earlier ones. In this case, the
+    transaction must require that this node has no fencing record.
     """
 
 
@@ -63,10 +69,12 @@ class Liveness:
     ) -> None:
         """Set up the heartbeats and the lease of ``node``.
 
-        ``ballots`` defines what counts as a majority. It contains the current ballot and any older ones that
-        the daemon saved before it restarted. ``records`` maps nodes to the versions of their fencing records.
-        If the daemon has restarted without a reboot, ``until`` and ``watchdog`` restore the end of the
-        previous lease and its watchdog timeout.
+        ``ballots`` defines what counts as a majority. It contains the current ballot, plus any older ones
+        that the daemon saved before it restarted. ``records`` maps nodes to the versions of their fencing
+        records.
+
+        A lease survives a restart of the daemon, but not a reboot. To continue a lease, pass its end as
+        ``until`` and its watchdog timeout as ``watchdog``.
         """
         self.ballots = Ballots(ballots)
         self.lease = Lease(node, life, self.ballots, timing, until=until, watchdog=watchdog)
@@ -82,7 +90,10 @@ class Liveness:
         return [each for each in self.ballots.newest.votes if each != self._node]
 
     def count(self, ballot: Ballot, now: float) -> None:
-        """Apply a change of votes or members. Write ``ballots.kept`` to disk before the next heartbeat."""
+        """Apply a change in the cluster's nodes or their votes.
+
+        The caller must write ``ballots.kept`` to disk before it sends the next heartbeat.
+        """
         self.ballots.add(ballot)
         self.ballots.know(self._node, self.ballots.newest.version)
         self._echoes.see_nodes(self._others(), now)
@@ -116,7 +127,7 @@ class Liveness:
         self.judge.hear(beat, now)
 
     def _note_new_lease(self, held: bool, now: float) -> None:
-        """Count a gap if the node has just gained a lease. ``held`` is whether it had one before."""
+        """Record a gap if the node has a lease now but had none just before (``held`` is false)."""
         if not held and self.lease.holds(now):
             self._gaps += 1
 
@@ -125,7 +136,7 @@ class Liveness:
         self._echoes.show(records)
 
     def confirms(self, node: str) -> bool:
-        """Returns whether this node confirms the heartbeats of another one."""
+        """Returns whether this node echoes new heartbeats of ``node``."""
         return self._echoes.confirms(node)
 
     @property
@@ -139,9 +150,10 @@ class Liveness:
         return Question(self._gaps, self._version, doubtful, beat)
 
     def answer(self, question: Question, version: int) -> None:
-        """Record that the store has acknowledged the empty transaction for ``question`` at ``version``.
+        """Record that the store has acknowledged the empty transaction that ``question`` asked for.
 
-        The transaction must have been sent after ``question`` was read.
+        ``version`` is the store's version in the acknowledgement. The caller must have read ``question``
+        before it sent the transaction.
         """
         self._proven_gaps = max(self._proven_gaps, question.gaps)
         self._proven_version = max(self._proven_version, version)
@@ -150,10 +162,11 @@ class Liveness:
         self.lease.confirm_by_device(question.beat)
 
     def may_act(self, now: float, version: int) -> bool:
-        """Returns whether the LRM may act on what it has read from the store at ``version``.
+        """Returns whether the LRM may act on the data that it has read from the store at ``version``.
 
-        The lease must hold, and the store must have acknowledged that version, so that it can't be rolled
-        back. Otherwise, ``question`` asks for an empty transaction if one is needed.
+        The node must hold a lease. The store must also have acknowledged a transaction since the last gap, at
+        this version or a later one. If such an acknowledgement is missing, the property ``question`` asks for
+        an empty transaction.
         """
         if version > self._proven_version:
             self._version = version
@@ -161,5 +174,5 @@ class Liveness:
         return self.lease.holds(now) and self._proven_gaps == self._gaps
 
     def silent(self, node: str, members: Collection[str], now: float) -> bool:
-        """Returns whether a node is not a member and is silent (``Judge.silent``)."""
+        """Returns whether ``node`` is outside the quorate partition and counts as lost (``Judge.silent``)."""
         return node not in members and self.judge.silent(node, members, now)

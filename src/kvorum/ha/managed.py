@@ -1,7 +1,7 @@
-"""Turns ``qm start``, ``stop``, ``shutdown`` and ``migrate`` into requests to HA for guests that it manages.
+"""Turns ``qm start``, ``stop``, ``shutdown`` and ``migrate`` into requests to HA, if HA manages the guest.
 
-While HA daemons are running, only HA starts, stops and moves such guests. Otherwise, the commands act on the
-guest directly.
+While HA daemons are running, only HA starts, stops and moves managed guests. If no HA daemon is running, the
+commands act on the guest directly.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ SHUTDOWN_S = 180
 
 
 def looked_after(resource: Resource, record: ManagerStatus) -> bool:
-    """Returns whether only HA may start, stop and move a guest, provided that the HA daemons run."""
+    """Returns whether commands for a guest must go through HA, assuming that the HA daemons are running."""
     by_hand = record.disarm is not None and not record.disarm.freeze
     return resource.request is not Request.IGNORED and not by_hand
 
@@ -51,7 +51,7 @@ class ManagedGuests(HighAvailability):
         record = read_status(store)
         if not looked_after(resource, record):
             return None
-        if wanted.action != "start":  # a requested start is kept until HA is armed
+        if wanted.action != "start":  # a start needs no check, because it is kept until HA is armed
             verb = "shut down" if wanted.action == "shutdown" else wanted.action
             need_armed(store, f"{verb} VM {wanted.vmid}")
         if wanted.action == "start" and (status := record.resources.get(sid)) and status.state is State.ERROR:
@@ -82,11 +82,13 @@ class ManagedGuests(HighAvailability):
         return disarm is None or not disarm.complete or arming(self._store)
 
     async def starting_at_boot(self, vmids: Collection[int]) -> frozenset[int]:
-        """See ``HighAvailability``.
+        """Returns the ids among ``vmids`` of the guests that the host must leave to HA when it boots.
 
-        HA starts the guests that are both in its configuration and in the manager's record, provided that an
-        HA daemon is running on any node. Another node may be about to start these guests, so this method
-        waits up to ``TTL_S`` seconds for a daemon's report.
+        These are the guests that appear both in ha/resources.cfg and in the manager's record. HA may be about
+        to start them on another node.
+
+        The result is empty if no HA daemon runs in the cluster. A daemon's report can take a while to arrive
+        after a boot, so this method waits up to ``TTL_S`` seconds for one.
         """
         try:
             known = read_status(self._store).resources
@@ -97,7 +99,7 @@ class ManagedGuests(HighAvailability):
         for _ in range(round(TTL_S / LOOK_S) if found else 0):
             if daemons_run(self._store):
                 return found
-            await asyncio.sleep(LOOK_S)  # there is no event for published values
+            await asyncio.sleep(LOOK_S)  # poll, because the store has no event for new reports
         return frozenset()
 
     def check_destroy(self, vmid: int, *, purge: bool) -> None:
@@ -140,7 +142,7 @@ def _resources(file: File | None) -> dict[str, Resource]:
 
 
 class GuestStates:
-    """Provides each guest's HA state, such as ``started``. The states are cached until their files change."""
+    """Provides each guest's HA state, such as ``started``. The states are cached until an HA file changes."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -156,7 +158,7 @@ def _states(files: tuple[File | None, File | None]) -> dict[int, str]:
     try:
         known = status_file.parse_status(record.text if record is not None else "").resources
     except ValueError:
-        known = {}  # the manager's status reports this error
+        known = {}  # the HA status API reports this error
     return {
         vmid_of(sid): shown_state(resource, known.get(sid))
         for sid, resource in _resources(configured).items()

@@ -1,11 +1,14 @@
-"""Decides for the whole cluster, from the manager's record, the configuration and the nodes' reports.
+"""Makes HA's decisions for the whole cluster, one round at a time.
 
     decisions = decide(status, facts)
-    await store.transact(...)        # all decisions, expecting the versions that the facts came from
+    await store.transact(...)        # writes all decisions, unless the record has changed meanwhile
     status = decisions.status
 
-A round that changes nothing returns an equal record, so nothing is written. The transaction expects the state
-that the round was based on. So a second manager does no harm: its transaction fails, and it decides again.
+A round reads the manager's record, the configuration and the nodes' reports, and returns a new record. If the
+new record equals the old one, it is not written.
+
+Two managers that decide at the same time do no harm. The slower one's transaction fails because the record
+has changed, and that manager then decides again.
 """
 
 from __future__ import annotations
@@ -20,7 +23,7 @@ from kvorum.ha.round import Decisions, Facts, Round
 from kvorum.ha.waits import Cause
 
 MAX_PASSES = 50
-"""No resource changes its state more often than this in one round."""
+"""The maximum number of passes over the resources in one round. A round ends when a pass changes nothing."""
 IN_TRANSITION = frozenset({State.FENCE, State.RECOVERY, State.MIGRATE, State.RELOCATE})
 """HA is not disarmed until every resource has left these states."""
 
@@ -51,7 +54,10 @@ def decide(status: ManagerStatus, facts: Facts) -> Decisions:
 
 
 def survey(status: ManagerStatus, facts: Facts) -> tuple[Board, Mapping[str, Status]]:
-    """Returns the placement board of the online nodes and each resource's status, as at a round's start."""
+    """Returns the placement board and the status of each resource, as a round would see them at its start.
+
+    The board contains only the online nodes.
+    """
     round = Round(status, facts)
     _see_nodes(round)
     _see_resources(round)
@@ -60,7 +66,10 @@ def survey(status: ManagerStatus, facts: Facts) -> tuple[Board, Mapping[str, Sta
 
 
 def _affected(round: Round, sids: Collection[str]) -> list[str]:
-    """Returns the resources to check in the next pass: the changed ones, and those tied to them by rules."""
+    """Returns the resources to check in the next pass.
+
+    These are the resources that have just changed, plus all that share an affinity rule with them.
+    """
     rules, found = round.facts.constraints, set(round.changed)
     for sid in round.changed:
         found |= rules.together.get(sid, set()) | rules.apart.get(sid, set())
@@ -98,7 +107,8 @@ def _node_state(round: Round, name: str, before: NodeState) -> NodeState:
     maintenance = node.mode is Mode.MAINTENANCE
     if node.member:
         if name in round.maintenance and node.mode in (Mode.MAINTENANCE, Mode.RESTART, Mode.DISARM):
-            return NodeState.MAINTENANCE  # it lasts while the LRM restarts or is disarmed, and after a reboot
+            # Maintenance continues while the LRM restarts or is disarmed, and after a reboot.
+            return NodeState.MAINTENANCE
         if before is NodeState.ONLINE and maintenance:
             return NodeState.MAINTENANCE
         return before if before is NodeState.MAINTENANCE and maintenance else NodeState.ONLINE
@@ -106,14 +116,14 @@ def _node_state(round: Round, name: str, before: NodeState) -> NodeState:
 
 
 def _call_off(round: Round, node: str) -> None:
-    """Cancel the fencing of a node's resources, because the node was heard again before a takeover."""
+    """Cancel the fencing of a node's resources, because the node came back before they were taken over."""
     for sid, status in round.statuses.items():
         if status.node == node and status.state is State.FENCE and sid in round.resources:
             round.change(sid, transitions.wanted(round, sid))
 
 
 def _see_resources(round: Round) -> None:
-    """Start to manage resources that were configured, and drop those that are not configured any more."""
+    """Add newly configured resources to the record, and drop those that HA no longer manages."""
     for sid in [sid for sid in round.statuses if sid not in round.resources]:
         _drop(round, sid, "no_config")
     for sid, resource in round.resources.items():
@@ -175,7 +185,10 @@ def _take(round: Round, order: Order) -> None:
 
 
 def _take_off(round: Round, node: str) -> None:
-    """Accept that a lost node is off. Its guests are then recovered, including frozen ones."""
+    """Accept an administrator's confirmation that a lost node is off.
+
+    HA then recovers the node's guests on other nodes, including frozen guests.
+    """
     round.confirmed_off.add(node)
     round.say("fence_confirmed", node=node)
     if round.disarm is not None:
@@ -188,7 +201,7 @@ def _take_off(round: Round, node: str) -> None:
 def _take_stop(round: Round, sid: str, stop: Stop) -> None:
     """Accept an order to stop a resource, and set its requested state to ``stopped`` at once.
 
-    The request can't wait, because the resource's next change of state discards the order.
+    The order alone would not be enough, because any change of the resource's state discards a pending order.
     """
     round.amend(sid, order=stop)
     if round.disarm is None and round.resources[sid].request is Request.STARTED:
@@ -220,7 +233,10 @@ def _kept_apart(round: Round, sid: str) -> list[str]:
 
 
 def _comes_to(round: Round, sid: str) -> str:
-    """Returns a resource's node, or its target if it is moving. Empty if it is stopped or not started yet."""
+    """Returns the node that a resource runs on or is moving to.
+
+    Returns an empty string if the resource is stopped or has not been started yet.
+    """
     status = round.statuses[sid]
     if status.state in (State.STOPPED, State.REQUEST_START):
         return ""
@@ -232,9 +248,9 @@ def _refuse(round: Round, reason: str) -> None:
 
 
 def _disarmed(round: Round) -> list[str]:
-    """Handle a round while HA is disarmed, and return the resources that are still in transition.
+    """Handle a round while HA is disarmed. Return the resources that are being fenced, recovered or moved.
 
-    HA completes these transitions first. After that, it leaves all resources alone.
+    HA finishes its work on these resources first. After that, it leaves all resources alone.
     """
     assert round.disarm is not None
     busy = [sid for sid in sorted(round.statuses) if round.statuses[sid].state in IN_TRANSITION]
@@ -245,7 +261,7 @@ def _disarmed(round: Round) -> list[str]:
         if round.disarm.freeze and status.state not in (State.FREEZE, State.ERROR):
             round.change(sid, State.FREEZE)
         elif status.order is not None or status.seen:
-            round.amend(sid, order=None, seen=False)  # the watchdogs no longer protect it
+            round.amend(sid, order=None, seen=False)  # no watchdog protects the guest any more
     up = [
         node
         for name, node in round.facts.nodes.items()
@@ -263,19 +279,23 @@ def _arm(round: Round) -> None:
     if not round.disarm.freeze:
         for sid, status in round.statuses.items():
             if status.state in IN_TRANSITION | MOVING:
-                continue  # HA was not disarmed yet
+                continue  # HA was still handling this resource, so nobody moved it by hand
             resource = round.resources.get(sid)
             node = resource.node if resource is not None else ""
             if node not in ("", status.node):
                 round.say("disarm_location_update", service=sid, node=node)
-            round.change(sid, status.state, node=node)  # what its LRM reported earlier no longer counts
+            round.change(sid, status.state, node=node)  # the new uid discards the LRM's earlier results
     round.disarm = None
     round.say("rearm")
     _see_resources(round)
 
 
 def _fence(round: Round) -> None:
-    """Fence the nodes of resources in the state ``fence``, and recover the resources of fenced nodes."""
+    """Begin fencing each node with a resource in the state ``fence``.
+
+    Once a node is fenced, its resources enter ``recovery``. A resource that no watchdog protected keeps
+    waiting until its node is known to be off.
+    """
     waiting: dict[str, list[str]] = {}
     for sid, status in round.statuses.items():
         if status.state is State.FENCE:

@@ -40,7 +40,7 @@ class State(StrEnum):
 
     REQUEST_START = "request_start"
     REQUEST_START_BALANCE = "request_start_balance"
-    """The resource moves to a better node before its first start."""
+    """The stopped guest moves to a less loaded or preferred node before it starts."""
     STARTED = "started"
     REQUEST_STOP = "request_stop"
     STOPPED = "stopped"
@@ -65,7 +65,7 @@ class NodeState(StrEnum):
     """The state of a node in the manager's record."""
 
     UNKNOWN = "unknown"
-    """The node is currently not in the quorate membership."""
+    """The node is currently not in the quorate partition."""
     ONLINE = "online"
     MAINTENANCE = "maintenance"
     FENCE = "fence"
@@ -92,9 +92,9 @@ class Result(StrEnum):
     OK = "ok"
     FAILED = "failed"
     WRONG_NODE = "wrong_node"
-    """The guest's configuration is on another node, and the guest does not run here."""
+    """The reporting node neither has the guest's configuration nor runs the guest."""
     IGNORED = "ignored"
-    """The LRM skipped the move, for example a move before the first start of a guest that already runs."""
+    """The LRM skipped a move, for example because the move was meant for a stopped guest that now runs."""
 
 
 class Usage(NamedTuple):
@@ -115,7 +115,7 @@ class Resource:
     sid: str
     request: Request = Request.STARTED
     max_restart: int = 1
-    """How often a failed start is repeated on the same node."""
+    """How many times a failed start is retried on the same node."""
     max_relocate: int = 1
     """How many other nodes HA tries if the guest fails to start."""
     failback: bool = True
@@ -130,9 +130,9 @@ class Resource:
     usage: Usage | None = None
     """The guest's current usage, if it was measured."""
     copies: Mapping[str, float] | None = None
-    """The nodes with a complete replica of the disks, each with the time of its newest restore point.
+    """Maps each node with a complete replica of the disks to the time of its newest restore point.
 
-    The times are in Unix seconds. ``None`` if every node can access the disks.
+    The times are in Unix seconds. The value is ``None`` if every node can access the disks.
     """
 
     @property
@@ -152,7 +152,7 @@ class Move:
 
 @dataclass(frozen=True, slots=True)
 class Stop:
-    """An administrator's order to stop a resource within ``timeout`` seconds. 0 cuts its power."""
+    """An administrator's order to stop a resource within ``timeout`` seconds. 0 forces it off at once."""
 
     timeout: int
 
@@ -170,22 +170,22 @@ class Status:
     timeout: int | None = None
     order: Move | Stop | None = None
     seen: bool = False
-    """Whether an LRM with a lease has reported on the guest.
+    """Whether HA protects the guest. Protection begins when an LRM with a lease reports on the guest.
 
-    Until then, the guest may be running on a node that no watchdog would reset.
+    An unprotected guest may be running on a node whose watchdog is not armed.
     """
     running: bool = False
     """Whether the LRM has reported that the guest runs."""
     failed_nodes: tuple[str, ...] = ()
     """The nodes on which the guest has failed to start since its last successful start."""
     maintenance_node: str = ""
-    """The node in maintenance that the resource left, and to which it returns afterwards."""
+    """The resource's original node, while that node is in maintenance. The resource returns to it later."""
     failed_moves: int = 0
     """The number of moves that have failed in a row."""
     retry_at: float = 0.0
     """The earliest time at which the manager retries a failed move, in Unix seconds.
 
-    A move that an administrator requests does not wait for it.
+    This delay does not apply to a move that an administrator requests.
     """
 
 
@@ -220,23 +220,27 @@ class Node:
 
     name: str
     member: bool = True
-    """Whether the node belongs to the quorate membership."""
+    """Whether the node is in the quorate partition."""
     silent: bool = False
     """Whether the node counts as lost.
 
-    A lost node is not a member, and for ``Timing.silence`` seconds its heartbeats have either been missing or
-    have said that it runs no resource.
+    A node is lost if it is outside the quorate partition and has sent no heartbeat for ``Timing.silence``
+    seconds. Heartbeats that say "no HA guest runs here" count as no heartbeat.
     """
     fenced: bool = False
     """Whether all guests that HA protected on this node have certainly stopped (see ``fencing``)."""
     off: bool = False
-    """Whether the node runs no guest at all, because it is off or has restarted since it was lost."""
+    """Whether none of the node's guests can still be running.
+
+    This is the case if a fence agent has switched the node off, or if the node has rebooted since it was
+    lost.
+    """
     mode: Mode = Mode.ACTIVE
     results: Mapping[str, Result] = field(default_factory=dict)
     """The results that the node's LRM reports, by the ``uid`` of each order."""
     capacity: Usage = NOTHING
     others: Usage = NOTHING
-    """The usage of the node's guests that HA does not manage."""
+    """The CPUs and memory taken by guests on this node that are not under HA."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""Orders moves of resources, and finds the resources that have to move too or prevent the move."""
+"""Orders the move of a resource, and finds the other resources that block the move or must move too."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Affected:
     blocking: tuple[str, ...]
     """The resources on the target that must not share a node with ``sid``. They prevent the move."""
     along: tuple[str, ...]
-    """The resources that move too, because a rule keeps them together."""
+    """The resources that move too, because a rule keeps them together with ``sid``."""
 
     @property
     def refusal(self) -> str:

@@ -1,10 +1,11 @@
-"""Finds out what happens to each guest of a node if the node fails, shuts down or reboots.
+"""Predicts what happens to each guest of a node if the node fails, shuts down or reboots.
 
     loss = node_loss("n1", outlook, running, facts)
     for guest in loss.guests:
         print(guest.vmid, guest.target or guest.sentence)
 
-``admission`` decides where HA would start its guests. This module adds the guests that HA does not restart.
+The module ``admission`` predicts where HA would restart the guests. This module adds the guests that HA would
+not restart.
 """
 
 from __future__ import annotations
@@ -59,7 +60,10 @@ class Consequence(NamedTuple):
     target: str = ""
     """The node where the guest starts (empty if the guest stays off)."""
     cause: str = ""
-    """Why the guest stays off or does not fit on its target: a key of ``_STAYS_OFF``, or a ``Cause``."""
+    """Why the guest would stay off, or would not fit on its new node.
+
+    The value is a key of ``_STAYS_OFF`` or an ``admission.Cause``, and is empty if there is no problem.
+    """
     sentence: str = ""
 
 
@@ -90,10 +94,11 @@ class Loss:
 def node_loss(
     node: str, outlook: Outlook | None, running: Collection[int], now: Situation, *, quorate: bool
 ) -> Loss:
-    """Predict what happens to a node's guests if the node is lost.
+    """Returns what would happen to a node's guests if the node were lost.
 
-    The result covers the running guests, except those that HA is to stop, and the guests that HA is to start
-    on the node. ``quorate`` is whether the other nodes have a majority of the votes.
+    The result covers the guests that run on the node or that HA is about to start there. It leaves out guests
+    whose requested state is ``stopped`` or ``disabled``. ``quorate`` is whether the other nodes have a
+    majority of the votes.
     """
     on = {sid_of(vmid) for vmid in running}
     resources = now.resources

@@ -24,7 +24,10 @@ class ResourceOrder:
 
 @dataclass(frozen=True, slots=True)
 class MaintenanceOrder:
-    """An order to begin or end a node's maintenance. Its resources move away, and return afterwards."""
+    """An order to begin or end a node's maintenance.
+
+    The node's resources move away when the maintenance begins, and return when it ends.
+    """
 
     node: str
     on: bool

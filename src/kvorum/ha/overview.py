@@ -1,8 +1,8 @@
-"""Makes the rows of ``/cluster/ha/status/current``: quorum, master, fencing, each LRM and each resource.
+"""Builds the rows of ``/cluster/ha/status/current``: quorum, master, fencing, each LRM and each resource.
 
     rows = overview(Facts(...))
 
-The texts are those that clients and scripts expect.
+Existing clients and scripts depend on the wording of the status texts.
 """
 
 from __future__ import annotations
@@ -45,9 +45,9 @@ class Facts:
     """The criterion by which nodes are compared (``crs: ha=…`` in datacenter.cfg)."""
     online: frozenset[str] = frozenset()
     lacks: Mapping[str, Shortage] = field(default_factory=dict)
-    """The resources that no other node could take if their node failed, each with the reason."""
+    """Maps resource ids to the reason why no other node could take the resource after a node failure."""
     failovers: Mapping[str, Failover] = field(default_factory=dict)
-    """The resources that failed over to a replica and have no complete new replica yet."""
+    """The resources that were restarted from a replica and have not been fully replicated again since."""
 
 
 def overview(facts: Facts) -> list[Row]:
@@ -112,7 +112,7 @@ def _lrm(node: str, facts: Facts) -> Row:
 
 
 def _without_lrm(node: str, facts: Facts) -> str:
-    """Returns the warning for an online node whose LRM is not running, with the command that starts it."""
+    """Returns the warning that an online node has no running LRM, including the command to start the LRM."""
     waiting = [sid for sid, each in facts.resources.items() if each.node == node and _acts(each)]
     what = (
         f"{', '.join(sorted(waiting, key=_order))} waits there"

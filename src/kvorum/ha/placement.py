@@ -1,12 +1,12 @@
-"""Chooses the nodes of resources: first by rules, then by free memory and load.
+"""Chooses a node for each resource: first by rules, then by free memory and load.
 
     board = Board(nodes, resources, constraints, Scheduler())
     for sid, status in statuses.items():
         board.place(sid, status)
     node = board.choose("vm:100", status, Prefer.BEST)
 
-The manager uses one board for a round and records every decision in it, so that later decisions of the same
-round take earlier ones into account.
+A *board* tracks which resources are on which nodes. The manager uses one board per round and records every
+decision in it, so that later decisions take earlier ones into account.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from kvorum.ha.model import MOVING, NOTHING, Node, Request, Resource, State, Sta
 from kvorum.ha.rules import Constraints
 
 MEMORY_WEIGHT = 4
-"""How much more memory counts than CPUs in a node's load. Guests can share CPUs, but not memory."""
+"""The weight of memory relative to CPUs in a node's load. Guests can share CPUs, but not memory."""
 
 _NOWHERE = frozenset({State.STOPPED, State.REQUEST_START})
 _NO_NODES: frozenset[str] = frozenset()
@@ -33,11 +33,11 @@ class Prefer(Enum):
     """What ``Board.choose`` prefers among the nodes that the rules allow."""
 
     PRESENT = auto()
-    """The present node of the resource."""
+    """The resource's current node."""
     BEST = auto()
     """The node with the lowest load."""
     NEXT = auto()
-    """A node where the resource's start has not failed yet."""
+    """A node on which the resource has not yet failed to start."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,9 +59,10 @@ class Scheduler:
 
     @classmethod
     def read(cls, options: Mapping[str, object]) -> Scheduler:
-        """Read the properties of ``crs``. A wrong value counts as its default.
+        """Parse the properties of ``crs``. An invalid value is replaced by its default.
 
-        ``threshold`` and ``margin`` are fractions of 1. Values of 2 or more are percentages.
+        ``threshold`` and ``margin`` may be fractions or percentages, so 0.3 and 30 mean the same. Values of 2
+        or more are read as percentages.
         """
 
         def number(key: str, default: float) -> float:
@@ -103,7 +104,7 @@ class Board:
         constraints: Constraints,
         scheduler: Scheduler,
     ) -> None:
-        """Create a board without placed resources. ``nodes`` are the nodes that may receive resources."""
+        """Create an empty board. ``nodes`` are the nodes that may receive resources."""
         self.nodes = {node.name: node for node in nodes}
         self.scheduler = scheduler
         self._resources = resources
@@ -179,7 +180,7 @@ class Board:
         return frozenset({*resource.copies, resource.node, *self._places.get(sid, ())})
 
     def fits(self, sid: str, node: str) -> bool:
-        """Returns whether ``node`` has enough memory for the resource and all that must run with it."""
+        """Returns whether ``node`` has enough memory for the resource and those that must share its node."""
         needed = self._memory[node]
         for each in self._rules.together.get(sid) or (sid,):
             if each in self._resources and node not in self._places.get(each, ()):
@@ -187,7 +188,7 @@ class Board:
         return needed <= self._limits[node]
 
     def ranks(self, sid: str) -> tuple[frozenset[str], ...]:
-        """Returns the allowed nodes of the resource, grouped by priority, the highest first.
+        """Returns the nodes that may run the resource, grouped by priority, with the highest first.
 
         A node must be allowed by the resource's node rule, and must have the resource's disks or a replica.
         """
@@ -211,9 +212,9 @@ class Board:
         return ranks
 
     def partners(self, sid: str) -> Counter[str]:
-        """Count, for each node, the other resources there that must share a node with ``sid``.
+        """Returns how many partners of ``sid`` are on each node.
 
-        A moving resource counts on its target.
+        Partners are resources that a rule keeps together. A moving partner counts on its target.
         """
         found = Counter[str]()
         for other in self._rules.together.get(sid, _NO_NODES):
@@ -223,7 +224,10 @@ class Board:
         return found
 
     def _partner_stays(self, sid: str, node: str) -> bool:
-        """Returns whether ``node`` has a resource that must run with ``sid`` and has failback disabled."""
+        """Returns whether a resource that must share a node with ``sid`` is on ``node`` and stays there.
+
+        A resource stays where it is if its failback is disabled.
+        """
         partners = self._rules.together.get(sid, _NO_NODES) & self._resources.keys() - {sid}
         staying = [each for each in partners if not self._resources[each].failback]
         return any(self._places.get(each, ("",))[-1:] == (node,) for each in staying)
@@ -236,18 +240,19 @@ class Board:
         return frozenset(node for other in others for node in self._places.get(other, ()))
 
     def _clears(self, sid: str, node: str) -> bool:
-        """Returns whether every resource on ``node`` that must not run with ``sid`` is leaving or
-        stopping.
+        """Returns whether ``node`` will soon be free of the resources that a rule keeps apart from ``sid``.
+
+        This is the case if all of them are moving away or being stopped.
         """
         others = self._rules.apart.get(sid, _NO_NODES) & self._resources.keys()
         staying = [each for each in others if self._resources[each].request is Request.STARTED]
         return all(self._places.get(each, ("",))[-1:] != (node,) for each in staying)
 
     def recover(self, sid: str, status: Status) -> str | None:
-        """Returns the new node for a resource whose node is lost, or ``None`` if no node may have it.
+        """Returns the new node for a resource whose node is lost, or ``None`` if no node may run it.
 
-        If the disks are local, the first choice is the resource's own node, which may have returned. The next
-        choice is the node with the newest restore point.
+        If the disks are local, the resource's own node is the first choice, in case it has come back. The
+        next choice is the node with the newest restore point.
         """
         resource = self._resources.get(sid)
         if resource is None or resource.copies is None:
@@ -262,9 +267,9 @@ class Board:
     def choose(
         self, sid: str, status: Status, prefer: Prefer, among: frozenset[str] | None = None
     ) -> str | None:
-        """Returns the node where the resource should be, or ``None`` if no node may have it.
+        """Returns the node on which the resource should run, or ``None`` if no node may run it.
 
-        ``among`` limits the choice to these nodes.
+        If ``among`` is given, only the nodes in it are considered.
         """
         ranks, present, rules = self.ranks(sid), status.node, self._rules
         if among is not None:
@@ -305,10 +310,10 @@ class Board:
         together: Counter[str],
         taboo: frozenset[str],
     ) -> set[str]:
-        """Returns the most preferred nodes with enough free memory.
+        """Returns the highest-priority nodes that have enough free memory for the resource.
 
-        Two kinds of nodes always count as having enough: the resource's current node, and the nodes of
-        resources that must run together with it.
+        The node ``present``, where the resource is now, always counts as having enough. So does any node that
+        runs one of its partners (``together``).
         """
         alone = sid not in self._rules.together and self.nodes.keys().isdisjoint(self._places.get(sid, ()))
         size = self._resources[sid].size.memory if alone and sid in self._resources else 0.0
@@ -328,7 +333,7 @@ class Board:
         return self._memory[node] - self._limits[node]
 
     def _score(self, sid: str) -> Callable[[str], float]:
-        """Returns a function that scores a node by its load after adding the resource. Lowest is best."""
+        """Returns a function that computes a node's load as if the resource were added. Lower is better."""
         if not self.scheduler.by_load:
             return self._counts.__getitem__
         cpus, memory = self.need(sid, running=False)
@@ -356,7 +361,7 @@ def weigh(load: Usage, capacity: Usage) -> float:
 
 
 def _per_unit(capacity: Usage) -> tuple[float, float]:
-    """Returns how much one used CPU and one used byte of memory add to a node's load, as a pair."""
+    """Returns two weights for a node's load: the load per used CPU, and the load per used byte of memory."""
     whole = 1 + MEMORY_WEIGHT
     return (
         1 / capacity.cpus / whole if capacity.cpus else 0.0,

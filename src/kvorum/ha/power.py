@@ -5,9 +5,11 @@
         power.ended(node, version, switched_off=await run_the_fence_agents(node))
     see(node, shown, ..., powered_off=power.off.get(node, 0))
 
-An agent runs only after an acknowledged transaction has proven that the fencing record exists. So only the
-quorate side switches nodes off, and two nodes never switch each other off. An agent's result counts only for
-that record: a node that returned and is lost again has a new record.
+Before it runs a fence agent, the caller sends an empty transaction to confirm that the node's fencing record
+exists. Only the quorate partition can complete a transaction, so two nodes never switch each other off.
+
+A power-off counts only for the fencing record that caused it. If the node comes back and is lost again, it
+gets a new record and must be switched off again.
 """
 
 from __future__ import annotations
@@ -30,8 +32,8 @@ class Power:
     def due(self, records: Mapping[str, Record], lost: Collection[str]) -> dict[str, int]:
         """Returns the nodes to switch off now, each with the version of its fencing record.
 
-        ``lost`` contains the nodes that are being fenced. Later calls skip the nodes in the result until
-        ``ended`` is called for them.
+        ``lost`` contains the nodes that are being fenced. Once a node has been returned, later calls skip it
+        until the caller reports the outcome with ``ended``.
         """
         present = {node: record.version for node, record in records.items()}
         self.off = {node: version for node, version in self.off.items() if present.get(node) == version}

@@ -23,9 +23,9 @@ class Volume:
     volid: str
     storage: str
     nodes: frozenset[str] | None
-    """The nodes that have the volume, or ``None`` for all.
+    """The nodes that have the volume, or ``None`` if all nodes have it.
 
-    For a local storage, these are the guest's node and those that get replicas.
+    For a local storage, these are the guest's own node and the targets of its replication jobs.
     """
     shared: bool
     disc: bool = False
@@ -35,7 +35,7 @@ class Volume:
 
 
 def targets(sid: str, home: str, constraints: Constraints, nodes: Collection[str]) -> list[str]:
-    """Returns the nodes besides ``home`` that rules and groups allow for a resource."""
+    """Returns the nodes other than ``home`` on which rules and groups allow a resource to run."""
     rule = constraints.nodes.get(sid)
     allowed = rule.nodes if rule is not None and rule.strict else nodes
     return sorted(node for node in nodes if node in allowed and node != home)

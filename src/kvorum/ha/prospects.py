@@ -1,4 +1,4 @@
-"""Finds out what would happen if a node failed now, from the store and the nodes' reports.
+"""Predicts what would happen if a node failed now, using the store and the nodes' reports.
 
     prospects = Prospects(store)
     for outlook in prospects.outlooks():
@@ -35,7 +35,7 @@ class _Seen:
 
 
 class Prospects:
-    """Predicts the consequences of node failures, with the same placement as after a real failure."""
+    """Predicts the consequences of node failures, using the same placement code as a real failover."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -43,7 +43,7 @@ class Prospects:
         self._kept: tuple[_Seen, tuple[Outlook, ...]] | None = None
 
     def outlooks(self) -> tuple[Outlook, ...]:
-        """Predict for each node where its resources would go if it failed.
+        """Returns, for each node, where its resources would go if the node failed.
 
         Raises the errors of ``read_status``.
         """
@@ -82,7 +82,7 @@ class Prospects:
         return {node: [one.vmid for one in some if one.status == "running"] for node, some in told.items()}
 
     def _nodes(self) -> dict[str, Node]:
-        """Returns the nodes as a round of decisions would see them. A node without an LRM gets no guests."""
+        """Returns the nodes as the manager would see them. A node without an LRM counts as offline."""
         said, nodes = reports.lrm_reports(self._store), {}
         for member in self._store.membership.members:
             node, report = Node(member.name, member=False), said.get(member.name)

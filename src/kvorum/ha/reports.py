@@ -1,10 +1,11 @@
-"""Defines what HA daemons publish about themselves to all nodes, in the store's memory.
+"""Defines the reports that each HA daemon publishes about itself. The store keeps them in memory only.
 
     await store.publish(LRM, encode(LrmReport("active", Mode.ACTIVE, now)), TTL_S)
     for node, report in lrm_reports(store).items():
         ...
 
-A daemon that has not reported for ``TTL_S`` seconds counts as stopped. The formats may only be extended.
+A daemon that has not reported for ``TTL_S`` seconds counts as stopped. Other versions of Kvorum read the
+reports too, so fields may be added, but never changed or removed.
 """
 
 from __future__ import annotations
@@ -26,15 +27,16 @@ TTL_S = 30.0
 MOST_WAITING = 50
 """The maximum number of waiting resources in a CRM's report.
 
-The store does not publish large values, and a CRM without a report counts as stopped.
+The limit keeps the report small. The store would refuse a large report, and the CRM would then look stopped
+to the other nodes.
 """
 
 
 class Lost(msgspec.Struct, frozen=True):
-    """What the CRM knows about a node that it has lost. All times are Unix seconds."""
+    """What the CRM knows about a lost node. All times are Unix seconds."""
 
     heard: int
-    """When any node last heard the lost node."""
+    """When the last heartbeat from the lost node arrived at any other node."""
     certain: int | None = None
     """The time by which the lost node's guests are certain to have stopped, or ``None`` if not known yet."""
 
@@ -75,7 +77,7 @@ _Report = TypeVar("_Report", CrmReport, LrmReport)
 
 
 def most_waiting(waiting: Mapping[str, Wait]) -> Mapping[str, Wait]:
-    """Returns the first ``MOST_WAITING`` entries, which fit into a report."""
+    """Returns the first ``MOST_WAITING`` entries, which is as many as a report may contain."""
     return dict(itertools.islice(waiting.items(), MOST_WAITING))
 
 

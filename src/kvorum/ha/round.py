@@ -39,17 +39,17 @@ class Facts:
     now: float = 0.0
     """Unix seconds."""
     round_seconds: float = 10.0
-    """The seconds that count as one round in options such as ``Scheduler.hold``."""
+    """The assumed length of a round in seconds. It converts ``Scheduler.hold`` from rounds to seconds."""
 
 
 class Lock(StrEnum):
-    """What happens to the lock in the configuration of a guest that is taken over."""
+    """What a takeover does with the lock in a guest's configuration."""
 
     NONE = "none"
     REMOVE = "remove"
-    """The lock is removed: its operation died with the node and left nothing to repair."""
+    """The lock is removed. The operation that held it died with the node, and left nothing to repair."""
     SETTLE = "settle"
-    """The lock stays, and the new node completes or undoes its operation before it starts the guest."""
+    """The lock stays. The new node completes or undoes the interrupted operation, then starts the guest."""
     KEEP = "keep"
 
 
@@ -63,20 +63,21 @@ LOCKS = {
     "rollback": Lock.SETTLE,
     "suspending": Lock.SETTLE,
 }
-"""What a takeover does with each lock.
+"""What a takeover does with each kind of lock.
 
-Other locks are kept: a start resumes from ``suspended``, and fails with an unknown lock.
+Any other lock is kept. A guest with the lock ``suspended`` then resumes on its new node, and a guest with an
+unknown lock fails to start.
 """
 UNFINISHED = frozenset({"create", "clone"})
-"""The locks of guests that were never completely created. Such a guest is not taken over."""
+"""The locks of a guest that is still being created. HA does not take over a guest with such a lock."""
 
 
 @dataclass(frozen=True, slots=True)
 class Takeover:
     """The decision to move a guest's configuration from a lost node to another node.
 
-    It is written in one transaction with the manager's record. That transaction fails if the source's fencing
-    record or the guest's configuration has changed.
+    The move is written in the same transaction as the manager's record. The transaction fails if the guest's
+    configuration or the lost node's fencing record has changed in the meantime.
     """
 
     sid: str
@@ -84,7 +85,10 @@ class Takeover:
     target: str
     lock: Lock
     point: float | None = None
-    """The time of the replica's restore point, in Unix seconds. ``None`` if the guest keeps its own disks."""
+    """The time of the restore point from which the guest restarts, in Unix seconds.
+
+    ``None`` if the guest keeps its own disks and needs no replica.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +105,7 @@ class Decisions:
     waiting: Mapping[str, Wait] = field(default_factory=dict)
     """What each resource is waiting for."""
     again_at: float | None = None
-    """When the next round is due if nothing changes, in Unix seconds."""
+    """When the manager must decide again even if nothing has changed, in Unix seconds."""
 
 
 class Round:
@@ -125,11 +129,11 @@ class Round:
         """The lost nodes that an administrator has confirmed to be off."""
         self.again_at: float | None = None
         self.changed = set[str]()
-        """The resources whose record changed in this pass."""
+        """The resources whose record has changed in the current pass over the resources."""
         self.board = Board((), {}, facts.constraints, facts.scheduler)
 
     def survey(self) -> None:
-        """Build the board from the resources' records. Only online nodes can get resources."""
+        """Build the placement board from the online nodes and the resources' records."""
         online = (node for name, node in self.facts.nodes.items() if self.online(name))
         self.board = Board(online, self.resources, self.facts.constraints, self.facts.scheduler)
         for sid, status in self.statuses.items():
@@ -159,7 +163,7 @@ class Round:
         return found is None or found.off or node in self.confirmed_off
 
     def returns(self, node: str) -> bool:
-        """Returns whether a node is a member again and may run resources from the next round on."""
+        """Returns whether a node has just rejoined the cluster, and may get resources in the next round."""
         found = self.facts.nodes.get(node)
         if found is None or not found.member:
             return False
@@ -167,7 +171,7 @@ class Round:
         return not shuts_down and self.nodes.get(node) not in (NodeState.ONLINE, NodeState.MAINTENANCE)
 
     def up_in_maintenance(self, node: str) -> bool:
-        """Returns whether a node is a member that an administrator has put into maintenance."""
+        """Returns whether a node is up, and was put into maintenance by an administrator."""
         found = self.facts.nodes.get(node)
         member = found is not None and found.member
         return member and node in self.maintenance and self.nodes.get(node) is NodeState.MAINTENANCE
@@ -201,7 +205,7 @@ class Round:
             f"{self.number:x}",
             target,
             timeout,
-            seen=old.seen and state is not State.FREEZE,  # its LRM may disarm the watchdog meanwhile
+            seen=old.seen and state is not State.FREEZE,  # a frozen guest's watchdog may be disarmed
             running=moves and old.running,
             failed_moves=old.failed_moves,
             retry_at=old.retry_at,

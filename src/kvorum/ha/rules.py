@@ -3,9 +3,11 @@
     constraints = compile_rules([*rules, *group_rules(groups, resources)], nodes)
 
 Rules that contradict each other are ignored, and ``Constraints.conflicts`` gives the reason for each. The
-remaining rules are compiled into the form that placement needs. Overlapping keep-together rules are merged.
-If one resource of a keep-together rule is bound to certain nodes or kept apart from other resources, the same
-applies to all resources of that rule.
+remaining rules are compiled into the form that placement needs.
+
+Keep-together rules that share a resource are merged into one. Resources that are kept together also share
+their other rules. For example, if A and B are kept together and A must avoid C, then B must avoid C too. In
+the same way, a node rule for A also applies to B.
 """
 
 from __future__ import annotations
@@ -19,19 +21,22 @@ from kvorum.ha.model import Resource
 
 @dataclass(frozen=True, slots=True)
 class NodeAffinity:
-    """A rule that puts resources on certain nodes. The available nodes of the highest priority come first."""
+    """A rule that assigns resources to certain nodes.
+
+    HA prefers the online nodes with the highest priority.
+    """
 
     id: str
     resources: frozenset[str]
     nodes: Mapping[str, int]
     """Each node's priority."""
     strict: bool = False
-    """Whether the resources may run only on these nodes, even if none of them is available."""
+    """Whether the resources may run only on the listed nodes, even if all of these nodes are offline."""
 
 
 @dataclass(frozen=True, slots=True)
 class ResourceAffinity:
-    """A rule that keeps resources on the same node, or all on different nodes."""
+    """A rule that keeps resources together on one node, or keeps each of them on a different node."""
 
     id: str
     resources: frozenset[str]
@@ -163,7 +168,7 @@ def _conflicts(rules: Collection[Rule], nodes: Collection[str]) -> dict[str, str
 
 
 def _partners(together: Collection[ResourceAffinity]) -> list[tuple[frozenset[str], list[ResourceAffinity]]]:
-    """Returns each set of resources that must share a node, with the rules that require it."""
+    """Returns each set of resources that must share a node, paired with the rules that define the set."""
     joined = _joined(rule.resources for rule in together)
     number_of = {sid: number for number, members in enumerate(joined) for sid in members}
     rules = defaultdict[int, list[ResourceAffinity]](list)

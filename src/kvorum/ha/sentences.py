@@ -70,7 +70,7 @@ LOGGED: Mapping[str, Severity] = {
 
 
 def sentence(event: Event) -> str:
-    """Returns an event in words. An event without a template is shown as its kind and facts."""
+    """Returns the log message for an event. An event without a template is shown as its kind and facts."""
     facts = {key: _shown(value) for key, value in event.facts.items()}
     try:
         return _SENTENCES[event.kind].format_map(facts)

@@ -28,7 +28,7 @@ from kvorum.tasks import TaskRunner
 async def running(services: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
     """Register ``HighAvailability`` and run the guest agent, which is idle unless pve-ha-lrm is running."""
     services.add(HighAvailability, ManagedGuests(store))
-    services.get(HostGuests).resume()  # this needs to know which guests HA starts
+    services.get(HostGuests).resume()  # must come after the line above: it asks which guests HA starts
     if (conditions := services.find(Conditions)) is not None:
         notices.register(conditions, store)
     cluster_log = services.get(ClusterLog)

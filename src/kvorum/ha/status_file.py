@@ -1,4 +1,7 @@
-"""Reads and writes ha/manager_status, the manager's record as JSON, in the format that scripts expect."""
+"""Reads and writes ha/manager_status, which holds the manager's record as JSON.
+
+Scripts rely on its format.
+"""
 
 from __future__ import annotations
 

@@ -9,24 +9,25 @@ from dataclasses import dataclass, replace
 class Timing:
     """The intervals and timeouts of heartbeats, leases and fencing, in seconds.
 
-    A node may use a shorter lease and watchdog timeout than the default. It announces them in its heartbeats,
-    and the other nodes adjust how long they wait before a takeover.
+    A node may use a shorter lease and watchdog timeout than the default. Its heartbeats then announce the
+    shorter times, so that the other nodes can take over its guests sooner.
     """
 
     interval: float = 1.0
     """The time between two heartbeats."""
     lease: float = 5.0
-    """How long a lease lasts, counted from the sending of a heartbeat that a majority has confirmed."""
+    """How long a lease lasts, counted from when the node sent its last heartbeat that a majority echoed."""
     watchdog: float = 5.0
     """The watchdog's timeout as its driver reports it: the time from the last feeding to the reset."""
     margin: float = 2.0
-    """A safety margin for clock drift, and for a process that is paused at the worst moment."""
+    """Extra waiting time before a takeover, in case clocks drift or a process is briefly paused."""
     silence: float = 3.0
-    """How long all other nodes must have missed a node's heartbeats before its fencing begins."""
+    """How long a node's heartbeats must be missing before the other nodes begin to fence it."""
     qdevice: float = 3.6
-    """The time for which a node may still rely on the QDevice's vote after another node got the vote.
+    """How long a node may take to notice that the QDevice has given its vote to another partition.
 
-    The store waits this long before it counts a new vote.
+    The store waits out this delay before it counts a newly granted vote. The real store computes its waiting
+    time from corosync.conf, and the simulated store uses this value.
     """
 
     def __post_init__(self) -> None:
@@ -38,16 +39,18 @@ class Timing:
 
     @property
     def fenced(self) -> float:
-        """The seconds from a node's last confirmed heartbeat until the node is certain to be reset."""
+        """The longest time from a node's last echoed heartbeat until its watchdog has reset it."""
         return self.lease + self.watchdog + self.margin
 
 
 def times(usual: Timing, *, fast: bool, armed: float | None) -> Timing:
     """Returns the timeouts that a node announces in its next heartbeat.
 
-    ``armed`` is the watchdog's current timeout, or ``None`` if the watchdog is not armed. To shorten that
-    timeout, set it on the device before this call. To lengthen it, wait until the watchdog is next armed, and
-    use ``Lease.watchdog`` then.
+    ``armed`` is the watchdog's current timeout, or ``None`` if the watchdog is not armed. A node must never
+    announce a shorter timeout than its watchdog really has. So the caller changes the timeout like this:
+
+    - To shorten it, set the new timeout on the device first, and then call this function.
+    - To lengthen it, wait until the watchdog is armed again, and arm it with ``Lease.watchdog``.
     """
     timing = FAST if fast else usual
     if armed is None:

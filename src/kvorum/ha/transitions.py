@@ -1,7 +1,7 @@
 """Implements the states of a resource, and the transitions between them.
 
-Each function looks at one resource and changes its state at most once. The manager calls them until nothing
-changes any more.
+Each state has a function, which looks at one resource and changes its state at most once. The manager calls
+these functions repeatedly, until no state changes any more.
 
 In normal operation:
 
@@ -36,7 +36,7 @@ RETRY_SECONDS, MAX_RETRY_SECONDS = 10, 600
 
 
 def step(round: Round, sid: str) -> None:
-    """Do what the resource's present state requires."""
+    """Advance a resource by one step, according to its current state."""
     status = round.statuses[sid]
     if not status.seen and round.result(status) is not None:
         status = round.amend(sid, seen=True)
@@ -49,7 +49,7 @@ def step(round: Round, sid: str) -> None:
 
 
 def wanted(round: Round, sid: str) -> State:
-    """Returns the state that leads to the resource's requested state: ``started`` or ``request_stop``."""
+    """Returns ``started`` if the administrator wants the resource to run, and otherwise ``request_stop``."""
     request = round.resources[sid].request
     return State.STARTED if request is Request.STARTED else State.REQUEST_STOP
 
@@ -215,8 +215,8 @@ def _recovery(round: Round, sid: str, status: Status) -> None:
         round.change(sid, State.ERROR)
         return
     if resource.node not in ("", status.node):
-        # A move ended just before the node failed. The guest belongs to its target, and may run there even if
-        # that node is also lost.
+        # A move finished just before its source node failed. The guest now belongs to the move's target.
+        # Even if the target is lost too, the guest may still be running there.
         round.say("location_fixup", service=sid, node=resource.node)
         round.change(sid, wanted(round, sid), node=resource.node)
         return
@@ -225,7 +225,8 @@ def _recovery(round: Round, sid: str, status: Status) -> None:
         return
     has_own_disks = resource.copies is not None and status.node not in resource.copies
     if has_own_disks and round.up_in_maintenance(status.node):
-        target: str | None = status.node  # a replica would lose data, so the guest migrates from there
+        # The guest's own node has the newest data. So the guest stays there for now, and migrates away later.
+        target: str | None = status.node
     else:
         target = round.board.recover(sid, status)
     if target is None:

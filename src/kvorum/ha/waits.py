@@ -1,6 +1,6 @@
-"""Names what an HA resource waits for.
+"""Defines the reasons why an HA resource may be waiting.
 
-A resource waits if it is not in its requested state, and no command for it is running.
+A resource waits if it is not in its requested state and HA can't act on it yet.
 """
 
 from __future__ import annotations
@@ -13,15 +13,15 @@ class Cause(StrEnum):
     """What a resource waits for."""
 
     AWAY = "away"
-    """The resource's node is not a member, but does not count as lost yet."""
+    """The resource's node has left the quorate partition, but does not count as lost yet."""
     FENCING = "fencing"
     """The guest may still run on its lost node."""
     UNPROTECTED = "unprotected"
-    """The guest was unprotected when its node was lost. HA waits until the node is known to be off."""
+    """No watchdog protected the guest when its node was lost. HA waits until the node is known to be off."""
     RETURNING = "returning"
-    """A node that has newer data of the guest is starting."""
+    """A node with the guest's disks or a replica is rejoining the cluster, and may have newer data."""
     RULES = "rules"
-    """No node that the resource's rules allow is online."""
+    """The resource's rules allow only nodes that are offline."""
     REPLICA = "replica"
     """No online node has a complete replica of the guest's disks."""
     MAINTENANCE = "maintenance"
@@ -29,14 +29,14 @@ class Cause(StrEnum):
     RETRY = "retry"
     """The resource's move failed, and HA retries it later."""
     AGENT = "agent"
-    """The LRM of the resource's node does not work."""
+    """The LRM on the resource's node is not running."""
     ERROR = "error"
     """The resource is in the ``error`` state, and waits for an administrator to disable it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """What a resource waits for, and until when if that is known."""
+    """What a resource waits for and, if known, when the wait ends."""
 
     cause: str
     """A ``Cause``, or an unknown cause from a later version of Kvorum."""
