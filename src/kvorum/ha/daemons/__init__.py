@@ -1,8 +1,10 @@
-"""The running processes of high availability.
+"""Implements the daemons of high availability (HA).
 
-pve-ha-lrm (``lrm``) sends heartbeats, and maintains this node's lease and watchdog. pve-ha-crm (``crm``)
-decides for the cluster, on one node at a time. pvedaemon (``agent``) starts, stops and moves the guests of
-this node.
+- pve-ha-lrm (``lrm``), the local resource manager or LRM, sends heartbeats. It maintains this node's lease,
+  which is the time-limited right to run guests, and feeds the watchdog.
+- pve-ha-crm (``crm``), the cluster resource manager or CRM, decides where the guests run. Only one node's CRM
+  makes decisions at a time.
+- pvedaemon (``agent``) starts, stops and moves the guests of this node.
 
-They communicate through ``link``, a Unix socket of pve-ha-lrm.
+The three processes of a node communicate through a Unix socket of pve-ha-lrm (``link``).
 """

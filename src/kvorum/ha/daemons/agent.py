@@ -70,7 +70,7 @@ class Guests(Protocol):
 
 
 class GuestAgent:
-    """The part of this node's LRM that controls guests."""
+    """The agent in pvedaemon that starts, stops and moves this node's guests for the HA manager."""
 
     def __init__(
         self,
@@ -91,7 +91,7 @@ class GuestAgent:
         self._released = False
         """Whether the LRM may disarm the watchdog."""
         self._final: Expect | None = None
-        """The latest version of the manager's record that the store has confirmed."""
+        """The latest version of ha/manager_status that the store has confirmed as committed."""
         self._confirming: asyncio.Task[None] | None = None
         self._jobs: dict[str, asyncio.Task[None]] = {}
         self._retry_at: dict[str, float] = {}
@@ -108,14 +108,14 @@ class GuestAgent:
                 with contextlib.suppress(OSError):
                     async with connected(self._socket) as link:
                         await self._talk(link)
-                await asyncio.sleep(AGAIN_S)  # there is no event for a new socket
+                await asyncio.sleep(AGAIN_S)  # poll, because no event signals that the LRM is back
 
     async def _watch(self, prefix: str) -> None:
         async for _ in self._store.watch(prefix):
             self._changed.set()
 
     async def _talk(self, link: Link) -> None:
-        # The grant of an earlier LRM process, and its reason for ending, do not apply to this process.
+        # The LRM may have restarted, so forget its previous grant and its reason for exiting.
         self._agent, self._grant, self._released = Agent(self._store.node), Grant(0.0), False
         listening = asyncio.create_task(self._listen(link))
         try:
@@ -143,7 +143,10 @@ class GuestAgent:
     # One step
 
     async def _step(self, link: Link) -> None:
-        """Check everything once, inform the LRM and the manager, and start the necessary actions."""
+        """Compare the guests with the manager's decisions, and start the jobs that are needed.
+
+        Also tell the LRM whether this node needs a lease, and publish this node's report for the manager.
+        """
         try:
             status = read_status(self._store)
         except KvorumError as error:
@@ -166,7 +169,7 @@ class GuestAgent:
             self._released = decisions.may_disarm(running, final=bool(running) and self._is_final())
         link.send(Need(needed, runs, self._version, frozen, final=self._released))
         self._retry_at = {sid: at for sid, at in self._retry_at.items() if at > time.monotonic()}
-        # Without a lease, the observed state proves nothing, and no action is allowed.
+        # A node that needs a lease must wait for its grant, because its copy of the store may be outdated.
         if not needed or self._granted():
             self._agent, jobs = decisions.plan(self._agent, status, resources, running)
             for job in jobs + _strays(self._store.node, status, resources, running):
@@ -175,7 +178,10 @@ class GuestAgent:
         await self._report(needed, running - managed)
 
     def _is_final(self) -> bool:
-        """Returns whether the store has confirmed the manager's current record. If not, ask it to confirm."""
+        """Returns whether the store has confirmed that the current ha/manager_status can't be rolled back.
+
+        If the confirmation is missing, this method requests it in the background.
+        """
         record = Expect.as_read(MANAGER_STATUS, self._store.read(MANAGER_STATUS))
         if self._final != record and (self._confirming is None or self._confirming.done()):
             self._confirming = asyncio.create_task(self._confirm(record), name="HA: confirm the record")
@@ -190,7 +196,11 @@ class GuestAgent:
         self._changed.set()
 
     def _granted(self) -> bool:
-        """Returns whether this node has a lease and the files that ``_step`` read can't be rolled back."""
+        """Returns whether the LRM's grant allows actions on guests now.
+
+        The grant must not have expired. It must also cover the file versions that ``_step`` has read, so that
+        the store can't roll these files back.
+        """
         return time.monotonic() < self._grant.until and self._version <= self._grant.version
 
     def _begin(self, job: Job, resources: Mapping[str, Resource]) -> None:
@@ -198,7 +208,7 @@ class GuestAgent:
         if job.sid in self._jobs or job.sid in self._retry_at:
             return
         if self._gives_way(job):
-            self._retry_at[job.sid] = time.monotonic() + AGAIN_S  # no event tells of the operation's end
+            self._retry_at[job.sid] = time.monotonic() + AGAIN_S  # no event signals the operation's end
             return
         self._jobs[job.sid] = asyncio.create_task(self._carry_out(job, resources), name=f"HA: {job.sid}")
 
@@ -237,7 +247,7 @@ class GuestAgent:
         async def stop(log: TaskLog) -> None:
             await guests.stop(vmid, job.timeout, log)
             if self._agent.leaving is not None and self._agent.mode is Mode.SHUTDOWN:
-                await guests.replicate(vmid, log)  # the guest starts on another node, with its latest data
+                await guests.replicate(vmid, log)  # so that its next node has its latest data
 
         async def migrate(log: TaskLog) -> None:
             await self._protected_on(job.target)
@@ -263,7 +273,7 @@ class GuestAgent:
             report = reports.lrm_reports(self._store).get(node)
             if report is not None and report.state == "active":
                 return
-            await asyncio.sleep(LOOK_S)  # there is no event for published values
+            await asyncio.sleep(LOOK_S)  # poll, because the store signals no change of published values
         raise KvorumError(
             f"The HA agent of node '{node}' is not ready; run 'systemctl status pve-ha-lrm' there."
         )
@@ -297,14 +307,22 @@ class GuestAgent:
 
 
 def _extended(before: Grant, now: Grant) -> Grant:
-    """Returns ``before`` with the new ``until``, so that a comparison ignores a mere lease extension."""
+    """Returns the previous grant ``before`` with the expiry time of the new grant ``now``.
+
+    The result equals ``now`` if the LRM has only extended the lease. If either grant is a denial, ``before``
+    is returned unchanged.
+    """
     return msgspec.structs.replace(before, until=now.until) if before.until and now.until else before
 
 
 def _strays(
     node: str, status: ManagerStatus, resources: Mapping[str, Resource], running: set[str]
 ) -> list[Job]:
-    """Returns stop jobs for guests that run here although their assigned node may start them too."""
+    """Returns forced-stop jobs for the guests that run on this node but belong to another node.
+
+    The other node could start such a guest a second time. Guests that HA is migrating or relocating are left
+    out.
+    """
     return [
         Job(Action.STOP, sid, "", timeout=0)
         for sid in sorted(running & resources.keys())

@@ -23,7 +23,7 @@ class Cluster:
 
     ballot: Ballot
     links: Mapping[str, Mapping[int, str]] = field(default_factory=dict)
-    """Each node's addresses by link."""
+    """Maps each node's name to its addresses, by the number of the Corosync link."""
 
     def routes(self, own: str) -> list[tuple[str, str]]:
         """Returns a (local address, remote address) pair for each link from node ``own`` to another node."""
@@ -55,7 +55,7 @@ def _cluster(text: str) -> Cluster:
 
 
 def ballot_of(configuration: Configuration) -> Ballot:
-    """Returns the votes in a configuration."""
+    """Returns the votes of the nodes and the quorum device in a Corosync configuration."""
     device = configuration.device
     votes = {node.name: node.votes for node in configuration.nodes}
     return Ballot(configuration.config_version, votes, device.votes if device is not None else 0)
@@ -70,19 +70,20 @@ def wants_short_times(store: Store) -> bool:
 
 
 class DeviceVote:
-    """Tracks since when this partition has needed the quorum device's vote for its majority."""
+    """Tracks when this node's partition began to depend on the quorum device's vote for its majority."""
 
     def __init__(self) -> None:
         self.since: float | None = None
-        """The time since which no node outside this partition can rely on the device's vote.
+        """The time when this partition became the only one that can rely on the quorum device's vote.
 
         ``None`` if this partition does not need the vote, or can't use it yet.
         """
         self._version = 0
 
     def see(self, membership: Membership, ballot: Ballot, now: float) -> None:
-        """Apply a new membership."""
-        missed = membership.version != self._version + 1  # the vote may have been elsewhere in between
+        """Update ``since`` after the cluster's membership has changed."""
+        # If a membership was skipped, another partition may have had the device's vote during it.
+        missed = membership.version != self._version + 1
         self._version = membership.version
         members = membership.online
         if not membership.quorate or Ballots([ballot]).majority(members):
@@ -99,7 +100,7 @@ async def read_key(store: Store) -> bytes:
     try:
         await store.transact([Write(KEY, os.urandom(KEY_BYTES))], [Expect.as_read(KEY, file)], who="root@pam")
     except Conflict:
-        pass  # another node has just made it
+        pass  # another node has just created the key
     file = store.read(KEY)
     if file is None or len(file.data) != KEY_BYTES:
         raise KvorumError(f"'{KEY}' is not a key. Remove it, and HA creates a new one.")

@@ -1,9 +1,9 @@
 """pve-ha-crm: decides for the whole cluster what happens to its resources.
 
 The daemon runs on every node, but only the instance on the online node with the lowest id makes decisions.
-While there are resources, it runs a round of decisions once a second. Each round is written in one
-transaction, which fails if the state that the round was based on has changed. So two managers that decide at
-the same time do no harm.
+While the cluster has HA resources, that instance runs a round of decisions once a second. Each round is
+written in one transaction, which fails if the store's HA state has changed since the round read it. So it
+does no harm if two managers decide at the same time.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ LOAD_S = 10.0
 
 
 class Crm:
-    """The HA manager daemon of this node. It runs rounds of decisions while this node is the deciding one."""
+    """The HA manager daemon of this node. It makes decisions only while it is the cluster's leader."""
 
     def __init__(
         self,
@@ -77,7 +77,7 @@ class Crm:
         self._reported = 0.0
         self._last_report = CrmReport(0)
         self._waiting: Mapping[str, Wait] = {}
-        """What each waiting resource waits for according to the latest round, by resource id."""
+        """Maps the id of each waiting resource to the reason for its wait, as of the latest round."""
         self._basis: object = None
         self._again_at: float | None = None
         self._device = DeviceVote()
@@ -120,7 +120,7 @@ class Crm:
                         elif isinstance(message, Counting) and message.ballots:
                             self._ballots.kept = message.ballots
             self._link = None
-            await asyncio.sleep(AGAIN_S)  # there is no event for a new socket
+            await asyncio.sleep(AGAIN_S)  # poll, because no event signals that the LRM is back
 
     async def _watch(self, prefix: str) -> None:
         async for _ in self._store.watch(prefix):
@@ -141,7 +141,11 @@ class Crm:
             self._reported, self._last_report = self._clock(), report
 
     def _lost_nodes(self) -> dict[str, Lost]:
-        """Map each node with a fencing record to when it was last heard and when it is certainly off."""
+        """Returns the last heartbeat time and the reset deadline of each node that has a fencing record.
+
+        The deadline is the time by which the node is certain to be reset, or ``None`` if that is not known
+        yet. Both times are in Unix seconds.
+        """
         members, now, wall = self._members(), self._clock(), time.time()
         lost = {}
         for node, version in records.versions(self._store).items():
@@ -154,7 +158,11 @@ class Crm:
         return frozenset(member.name for member in self._store.membership.members if member.online)
 
     def _leads(self) -> bool:
-        """Returns whether this node's manager decides, because no online node with a lower id runs a CRM."""
+        """Returns whether this CRM is the leader, which makes the decisions for the cluster.
+
+        The leader runs on the online node with the lowest id among the nodes that run a CRM. Without quorum,
+        there is no leader.
+        """
         membership = self._store.membership
         if not membership.quorate:
             return False
@@ -213,13 +221,13 @@ class Crm:
         self._changed.set()
 
     def _tell(self, event: Event) -> None:
-        """Write an event to the journal, and an important one also to the cluster's log."""
+        """Write an event to the journal. An important event is also sent to the cluster's log."""
         self._say(event)
         if self._link is not None and event.kind in LOGGED:
             self._link.send(LogText(f"HA: {sentence(event)}", LOGGED[event.kind]))
 
     def _look(self, file: File | None) -> Shown:
-        """Returns the state of HA in the store. Raises ``KvorumError`` if the record can't be read."""
+        """Returns HA's state in the store. Raises ``KvorumError`` if the status ``file`` is invalid."""
         status = self._status.of(file)
         homes = self._facts.homes(status.resources)
         return Shown(
@@ -294,7 +302,10 @@ class Crm:
 
 
 def _known(lost: Mapping[str, Lost]) -> dict[str, bool]:
-    """Map each lost node to whether its reset time is known. The CRM reports at once when this changes."""
+    """Map each lost node to whether the time of its reset is known.
+
+    When this mapping changes, the CRM publishes its report at once.
+    """
     return {node: each.certain is not None for node, each in lost.items()}
 
 

@@ -1,7 +1,8 @@
 """Checks whether this node's system disk still accepts writes.
 
-A node whose system disk hangs or has become read-only may remain a member for a long time, but can neither
-start nor stop guests. Another process does the writes, so the LRM itself never waits for the disk.
+If the system disk hangs or has become read-only, the node may remain a cluster member for a long time, but it
+can neither start nor stop guests. The test writes run in a child process, so the LRM itself never waits for
+the disk.
 """
 
 from __future__ import annotations

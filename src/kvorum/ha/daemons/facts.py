@@ -1,4 +1,4 @@
-"""Reads the guests under HA, and the size of all others, from the store."""
+"""Reads the HA resources and the configured CPUs and memory of guests from the store."""
 
 from __future__ import annotations
 
@@ -58,13 +58,18 @@ class GuestFacts:
         return Scheduler()
 
     def version(self, resources: Iterable[str]) -> int:
-        """Returns the version of the newest file on which decisions about these resources are based."""
+        """Returns the highest store version among the files that HA reads to act on these resources.
+
+        The files are ha/resources.cfg, ha/manager_status and the guests' configurations.
+        """
         files = [self._store.read(path) for path in (RESOURCES, MANAGER_STATUS)]
         files += [file for _, file in self.homes(resources).values()]
         return max((file.version for file in files if file is not None), default=0)
 
     def shutdown_policy(self) -> Policy:
-        """Returns ``ha: shutdown_policy`` of datacenter.cfg, or ``conditional`` if missing or invalid."""
+        """Returns the ``shutdown_policy`` from datacenter.cfg, or ``conditional`` if it is missing or
+        invalid.
+        """
         with contextlib.suppress(ValueError, KvorumError):
             options = property_string.parse(cluster_option(self._store, "ha"), "")
             return Policy(options.get("shutdown_policy", ""))

@@ -1,7 +1,7 @@
 """Runs fence agents: programs that switch a machine off through its BMC, power strip or hypervisor.
 
-An agent reads its options from standard input and answers with its exit status, like those of Debian's
-``fence-agents``.
+The interface is the one that Debian's package ``fence-agents`` uses. An agent reads its options from standard
+input, and reports the result in its exit status.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from kvorum.store import Store
 FOLDER = Path("/usr/sbin")
 TIMEOUT_S = 40.0
 _OFF = 2
-"""The exit status with which a fence agent answers the action ``status`` if the machine is off."""
+"""The exit status of a fence agent's ``status`` action if the machine is off."""
 
 
 def secret_path(device: str) -> str:
-    """Returns the path of a device's password, which is stored as a line ``password=…``."""
+    """Returns the path of the file that holds a fence device's password, as a line ``password=…``."""
     return f"priv/ha-fence/{device}"
 
 
@@ -36,9 +36,10 @@ def devices_of(store: Store, node: str) -> list[list[FenceDevice]]:
 async def switch(store: Store, node: str, action: str) -> str:
     """Switch a node ``off`` or ``on``, and return the names of the devices used, separated by commas.
 
-    ``off`` stops after the first level that succeeds. ``on`` goes through all levels in reverse order,
-    because any of them may have cut the power. If no level succeeds, raises ``KvorumError`` with the errors
-    of all devices.
+    The node's fence devices are grouped in levels, and a level succeeds if all its devices succeed. ``off``
+    begins with the lowest level and stops at the first success. ``on`` goes through all levels, the highest
+    first, because any of them may have cut the power. If no level succeeds, raises ``KvorumError`` with the
+    errors of all failed devices.
     """
     found = devices_of(store, node)
     switched, failures = list[str](), list[str]()

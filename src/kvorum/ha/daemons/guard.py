@@ -1,8 +1,10 @@
 """Arms, feeds and disarms the watchdog for pve-ha-lrm, and resets the node if it must not run guests.
 
-guard = Guard("/dev/watchdog", paths.state, time.monotonic)
-guard.protect(lease, needed=True, fast=False)       # again and again, while the node runs resources
-guard.release()                                     # when its guests need no protection any more
+    guard = Guard("/dev/watchdog", paths.state, time.monotonic)
+    guard.protect(lease, needed=True, fast=False)       # repeatedly, while the node runs HA guests
+    guard.release()                                     # when the node no longer needs the watchdog
+
+The guard also checks that the system disk accepts writes (``disk_check``).
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ log = logging.getLogger(__name__)
 
 
 class Guard:
-    """The watchdog of this node, and the check of its system disk."""
+    """Controls this node's watchdog, and checks that the system disk accepts writes."""
 
     def __init__(self, device: str, state: Path, clock: Callable[[], float]) -> None:
         self._device, self._clock = device, clock
@@ -37,10 +39,10 @@ class Guard:
         """Why the watchdog can't use the short timeout of ``timing=fast`` (empty if no problem is known)."""
 
     def protect(self, lease: Lease | None, *, needed: bool, fast: bool) -> None:
-        """Feed the watchdog if the lease holds. If ``needed`` is true, arm the watchdog first.
+        """Feed the watchdog if the lease is valid. If ``needed`` is true, arm the watchdog first.
 
         Resets the node if the system disk has failed, or if the lease ends during the call. ``fast`` is
-        whether the node uses the short timeouts.
+        whether the node uses the short timeouts of ``timing=fast``.
         """
         if lease is None or not lease.holds(self._clock()):
             if self.watchdog is None:
@@ -59,9 +61,9 @@ class Guard:
             self.watchdog.feed()
         except OSError as error:
             log.error("can't reset the watchdog's timer: %s", error)
-            self.leave_armed()  # the device has only one opener, and the next round opens it again
+            self.leave_armed()  # close the device, so that the next call can open it again
         if not lease.holds(self._clock()):
-            # The guests may start elsewhere before the watchdog, which was just fed, fires.
+            # The watchdog was just fed, so it might fire only after the guests have started on other nodes.
             self._reset_node("The lease ended while this daemon was paused.")
 
     def release(self) -> None:

@@ -9,17 +9,21 @@ from asyncio.subprocess import DEVNULL, PIPE
 from kvorum.ha.agent import Leaving
 
 LEAVE_S = {Leaving.RESTART: 25.0, Leaving.REBOOT: 900.0, Leaving.POWER_OFF: 900.0}
-"""How many seconds an exiting LRM waits for its resources to be frozen, stopped or moved, by reason."""
+"""The seconds that an exiting LRM waits for its resources to be frozen, stopped or moved.
+
+The limit depends on whether the daemon restarts, the node reboots or the node powers off.
+"""
 
 
 async def why_we_end() -> Leaving:
-    """Ask systemd whether the node shuts down or only this daemon ends."""
+    """Ask systemd whether the node is rebooting or powering off, or whether only this daemon is exiting."""
     argv = ("systemctl", "list-jobs", "--no-legend", "--full")
     try:
         while True:
             asked = await asyncio.create_subprocess_exec(*argv, stdout=PIPE, stderr=DEVNULL)
             jobs, _ = await asked.communicate()
-            if asked.returncode != -signal.SIGTERM:  # the signal for this daemon may also reach its new child
+            # Try again if the SIGTERM that stops this daemon has also killed systemctl.
+            if asked.returncode != -signal.SIGTERM:
                 break
     except OSError:
         return Leaving.RESTART

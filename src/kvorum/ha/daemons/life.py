@@ -1,4 +1,8 @@
-"""Stores what the LRM needs after a restart: its boot and start numbers, its lease, and the ballots."""
+"""Saves the state that the LRM needs after a restart.
+
+The state consists of the lease, the ballots, a counter of node boots and a counter of daemon starts. A ballot
+is the distribution of votes in one version of corosync.conf.
+"""
 
 from __future__ import annotations
 
@@ -19,26 +23,26 @@ BOOTS = "ha-boots.json"
 BALLOTS = "ha-ballots.json"
 """The file with the ballots in use. It is in the node's state directory, so it survives a reboot."""
 RUN = "ha-lrm.json"
-"""The file with the daemon's latest run. It is in /run, so it is lost at a reboot."""
+"""The file with the daemon's latest ``Run`` record. It is in /run, so it is lost at a reboot."""
 
 T = TypeVar("T")
 
 
 class Boots(msgspec.Struct, frozen=True):
-    """The number of the node's latest boot that HA knows."""
+    """The latest boot number that HA has assigned to this node. The number grows with each boot."""
 
     number: int
 
 
 class Run(msgspec.Struct, frozen=True):
-    """The latest run of the daemon since the node booted."""
+    """The state of one run of the daemon. The next run inherits this state, unless the node reboots first."""
 
     boot: int
     start: int = 0
     lease_until: float = 0.0
     """The end of the lease, in seconds of CLOCK_MONOTONIC."""
     needed: bool = False
-    """Whether the node ran resources."""
+    """Whether the node needed its lease and watchdog for HA guests."""
     watchdog: float = 0.0
     """The longest watchdog timeout that the lease allows, in seconds (``Lease.watchdog``)."""
 
@@ -49,10 +53,11 @@ class Run(msgspec.Struct, frozen=True):
 
 
 def begin(state: Path, run: Path) -> Run:
-    """Record and return a new run, which inherits the previous run's lease. Blocks on disk I/O.
+    """Save and return the record for a new run of the daemon. Blocks on disk I/O.
 
-    A new boot number is at least the boot time in Unix seconds. So boot numbers keep growing even if the disk
-    is read-only or was replaced.
+    The new run inherits the lease of the previous run. The first run after a boot gets a new boot number,
+    which is at least the time of the boot in Unix seconds. So boot numbers keep growing even if the disk is
+    read-only or was replaced.
     """
     before = _read(run / RUN, Run)
     if before is None:
@@ -74,7 +79,7 @@ def keep(run: Path, what: Run) -> None:
 
 
 def ballots(state: Path, present: Ballot) -> list[Ballot]:
-    """Returns the ballots older than ``present`` that the daemon saved before it restarted."""
+    """Returns the ballots that the daemon saved before its restart, if they are older than ``present``."""
     kept = _read(state / BALLOTS, list[Ballot]) or []
     return [ballot for ballot in kept if ballot.version < present.version]
 

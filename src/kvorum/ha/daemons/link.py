@@ -1,7 +1,7 @@
-"""The Unix socket of pve-ha-lrm, through which pvedaemon and pve-ha-crm of the same node talk to the LRM.
+"""Defines the protocol with which pvedaemon and pve-ha-crm talk to pve-ha-lrm on the same node.
 
-Messages are JSON, one per line. All times are seconds of CLOCK_MONOTONIC, which is the same for all processes
-of a node.
+They connect to the LRM's Unix socket. Messages are JSON, one per line. All times are seconds of
+CLOCK_MONOTONIC, which is the same for all processes of a node.
 
     async with connected(path) as link:
         link.send(Need(True))
@@ -37,7 +37,7 @@ class Need(msgspec.Struct, frozen=True, tag="need"):
     runs: bool = False
     """Whether a resource runs here."""
     version: int = 0
-    """The version of the newest file in the store that pvedaemon's decisions are based on."""
+    """The highest version among the store's files that pvedaemon has read for its decisions."""
     frozen: bool = False
     """Whether the LRM may exit, because this node's resources are frozen, stopped or moved away."""
     final: bool = True
@@ -49,13 +49,16 @@ class Subscribe(msgspec.Struct, frozen=True, tag="subscribe"):
 
 
 class Grant(msgspec.Struct, frozen=True, tag="grant"):
-    """The LRM's permission for pvedaemon to start guests until the time ``until``, which is 0 if denied."""
+    """The LRM's permission for pvedaemon to start guests.
+
+    The permission expires at the time ``until``. If ``until`` is 0, the permission is denied.
+    """
 
     until: float
     version: int = 0
     """The version up to which the store's changes are acknowledged and can't be rolled back."""
     leaving: Leaving | None = None
-    """Why the LRM is exiting, or ``None`` if it isn't. Before it exits, it waits for ``Need.frozen``."""
+    """Why the LRM is exiting, or ``None`` if it isn't. An exiting LRM waits until ``Need.frozen`` is true."""
     reason: str = ""
     """Why no guest may be started now, as a sentence."""
     slow: str = ""
@@ -69,7 +72,10 @@ class SeenHeartbeat(msgspec.Struct, frozen=True, tag="heard"):
 
 
 class Counting(msgspec.Struct, frozen=True, tag="counting"):
-    """The LRM's message to pve-ha-crm with the ballots that some node may still use, oldest first."""
+    """The LRM's message that tells pve-ha-crm how to count majorities.
+
+    It lists the ballots (distributions of votes) that some node may still use, oldest first.
+    """
 
     ballots: tuple[Ballot, ...]
 
@@ -103,7 +109,7 @@ class Link:
                 try:
                     yield _DECODER.decode(line)
                 except msgspec.MsgspecError:
-                    continue  # another version may send messages that this one does not know
+                    continue  # another version of Kvorum may send unknown messages
 
     def close(self) -> None:
         """End the connection."""

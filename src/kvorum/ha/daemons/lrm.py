@@ -1,11 +1,12 @@
 """pve-ha-lrm: sends this node's heartbeats, and maintains its lease and its watchdog.
 
-Once a second, the daemon sends a heartbeat on every link and through the store. While this node runs
-resources, the daemon feeds the watchdog (``guard``), but only as long as the lease holds. So the node is
-reset before its guests start on another node. The guests themselves are started and stopped by pvedaemon,
-which needs a time-limited grant from this daemon (``link``).
+Once a second, the daemon sends a heartbeat on every network link and through the store. The lease is renewed
+whenever a majority confirms a heartbeat. While this node runs resources, the daemon feeds the watchdog
+(``guard``), but only as long as the lease is valid. So a node that loses its lease is reset before its guests
+start on another node.
 
-If the cluster has no resources, the process sleeps until the store changes.
+The guests themselves are started and stopped by pvedaemon, which needs a time-limited grant from this daemon
+(``link``). If the cluster has no resources, this daemon sleeps until the store changes.
 """
 
 from __future__ import annotations
@@ -93,7 +94,7 @@ class Lrm:
         self._background: dict[str, asyncio.Task[None]] = {}
         self._record = Memo(parse_record)
         self._received = deque[bytes](maxlen=128)
-        """The heartbeats that were received most recently, to skip copies that arrive on a second path."""
+        """The most recently received heartbeats. Used to skip duplicates that arrive on a second path."""
         self._leaving: Leaving | None = None
         self._ended = False
 
@@ -119,10 +120,10 @@ class Lrm:
             await self._guard.disk.close()
 
     async def leave(self) -> None:
-        """Prepare to exit: wait until this node's guests need no protection, then disarm the watchdog.
+        """Prepare to exit: wait until the HA guests are frozen, stopped or moved, then disarm the watchdog.
 
-        If the wait times out, the watchdog stays armed, and resets the node unless the daemon restarts in
-        time. This is necessary because the manager may start the guests on another node.
+        If the wait times out, the watchdog stays armed, because the manager may start the guests on another
+        node. The watchdog then resets this node unless the daemon restarts in time.
         """
         self._leaving = await why_we_end()
         self._changed.set()
@@ -215,13 +216,17 @@ class Lrm:
         if self._liveness is not None:
             self._liveness, self._cluster = None, None
             self._datagrams.close()
-            # Heartbeat numbers restart at 1. Without a new incarnation, the CRMs would drop them as old.
+            # Heartbeat numbers restart at 1, so the CRMs need a new start number to accept them as new.
             self._run = life.begin(self._paths.state, self._paths.run)
         self._protect()
         self._tell()
 
     async def _alive(self) -> Liveness:
-        """Returns the ``Liveness`` object, after creating it or updating its nodes and votes as needed."""
+        """Returns the ``Liveness`` object, which holds this node's heartbeat and lease state.
+
+        The object is created if it is missing. If corosync.conf has changed, the object's votes and the
+        heartbeat sockets are updated first.
+        """
         cluster, now = read_cluster(self._store), self._clock()
         if self._liveness is None:
             self._received.clear()
@@ -262,7 +267,7 @@ class Lrm:
 
     def _receive(self, data: bytes) -> None:
         if self._liveness is None or data in self._received:
-            return  # it arrived on another path before
+            return  # the node sends no heartbeats, or this one is a duplicate
         self._received.append(data)
         beat = wire.decode(data)
         if beat is not None:
@@ -277,11 +282,11 @@ class Lrm:
 
     @property
     def _released(self) -> bool:
-        """Whether this node's guests need no protection."""
+        """Whether the watchdog may be disarmed, according to pvedaemon's last ``Need`` message."""
         return self._final and (self._frozen or not self._needed)
 
     def _protect(self) -> None:
-        """Feed the watchdog while the lease holds, and disarm it if no resource runs here."""
+        """Feed the watchdog while the lease is valid, or disarm the watchdog if no guest needs it."""
         if self._guard.resets:
             return
         if self._released:
@@ -335,14 +340,18 @@ class Lrm:
             self._later("question", self._ask)
 
     async def _ask(self) -> None:
-        """Send the empty transaction that ``Liveness.question`` asks for, and record its acknowledgement."""
+        """Send an empty transaction to the store if ``Liveness.question`` requests one.
+
+        The store's acknowledgement proves that this node's copy is up to date and won't be rolled back. The
+        acknowledged version is passed to ``Liveness.answer``.
+        """
         liveness = self._liveness
         question = liveness.question if liveness is not None else None
         if liveness is not None and question is not None:
             expected = [Expect(records.path(self._store.node), None)] if question.beat else []
             version = await self._store.transact((), expected, who="root@pam")
             liveness.answer(question, version)
-            self._background.pop("question", None)  # the next question may follow at once
+            self._background.pop("question", None)  # so that the next transaction can start at once
             self._protect()
             self._tell()
 

@@ -22,10 +22,10 @@ from kvorum.storage import Storages, UsedStorage, rate_kib_s
 from kvorum.store.options import cluster_option
 
 STOP_S = 60
-"""Seconds that a guest has to shut down if its ``startup`` option has no ``down`` value."""
+"""The shutdown timeout in seconds for guests whose ``startup`` option has no ``down`` value."""
 
 REPLICATE_S = 300.0
-"""Seconds for which a node's shutdown waits for a guest's last replication."""
+"""The timeout in seconds for each final replication of a guest when its node shuts down."""
 
 
 class NodeGuests:
@@ -49,9 +49,10 @@ class NodeGuests:
         self._manager.on_change(callback)
 
     async def start(self, vmid: int, log: TaskLog) -> None:
-        """Start a guest, after completing or undoing any operation that its former node left unfinished.
+        """Start a guest.
 
-        A guest that failed over to a replica is first switched to the replica's disks.
+        If the guest has failed over to a replica, it is first switched to the replica's disks. If its former
+        node left an operation unfinished, that operation is completed or undone before the start.
         """
         await self._services.get(Failovers).settle(vmid, log)
         if self._manager.registry.lock(vmid) not in ("", SUSPENDED):
@@ -78,13 +79,16 @@ class NodeGuests:
             try:
                 async with asyncio.timeout(REPLICATE_S):
                     if "pid" in runner.status(job.id):
-                        await runner.run(job.id, log.line)  # this run began before the guest was off
+                        # The run in progress began before the guest was off, so its data is outdated.
+                        await runner.run(job.id, log.line)
                     await runner.run(job.id, log.line)
             except (KvorumError, TimeoutError) as error:
                 log.warn(f"The replica of VM {vmid} on node '{job.target}' is not up to date: {error}")
 
     async def migrate(self, vmid: int, target: str, log: TaskLog) -> None:
-        """Move a guest to another node, running or not, and wait until its process here has ended."""
+        """Move a running or stopped guest to another node, and wait until its QEMU on this node
+        has exited.
+        """
         from kvorum.guests.migration.departure import until_gone
         from kvorum.guests.migration.source import Migration, Services  # only needed for a migration
 
@@ -111,7 +115,11 @@ class NodeGuests:
             log.warn(str(error))
 
     def _rate_kib_s(self, vmid: int) -> int:
-        """Returns a migration's bandwidth limit in KiB/s, from the copied storages or datacenter.cfg."""
+        """Returns the bandwidth limit for the guest's migration in KiB/s, or 0 if there is none.
+
+        If the migration copies disks from several storages, the lowest ``bwlimit`` applies. The default comes
+        from datacenter.cfg.
+        """
         config, storages = self._manager.registry.config(vmid), self._services.get(Storages).config()
         copied = copied_storages(config, storages)
         limits = [storages.get(name).options.get("bwlimit", "") for name in copied] or [""]

@@ -1,4 +1,4 @@
-"""Switches lost nodes off through their fence agents, in parallel to the manager's rounds."""
+"""Switches lost nodes off through their fence agents, in the background of the HA manager."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class PowerSwitch:
 
     @property
     def off(self) -> Mapping[str, int]:
-        """The nodes that are off, with the versions of their fencing records."""
+        """Maps each node that a fence agent has switched off to the version of its fencing record."""
         return self._power.off
 
     def look(self, shown: Mapping[str, Record], lost: Collection[str]) -> None:
@@ -36,7 +36,7 @@ class PowerSwitch:
         ``shown`` maps nodes to their fencing records. ``lost`` contains the nodes that are being fenced.
         """
         for node in [node for node in self._tasks if node not in shown]:
-            self._tasks.pop(node).cancel()  # the node was heard again
+            self._tasks.pop(node).cancel()  # its fencing record is gone, so the node is back
         with_device = {node for node in lost if fence_agents.devices_of(self._store, node)}
         for node in self._power.to_switch_on(lost):
             self._begin(node, self._switch_on(node))
@@ -44,7 +44,7 @@ class PowerSwitch:
             self._begin(node, self._switch_off(node, version))
 
     def rest(self) -> None:
-        """Cancel all running fence agents. Called when this node is not the deciding manager."""
+        """Cancel all running fence agents. Called when this node's CRM is not the leader."""
         for task in self._tasks.values():
             task.cancel()
         self._tasks.clear()
@@ -68,10 +68,10 @@ class PowerSwitch:
             self._on_end()
 
     async def _proven(self, node: str, version: int) -> bool:
-        """Confirm with an empty transaction that the node's fencing record exists with this version.
+        """Returns whether the store confirms that the node's fencing record exists with this version.
 
-        Returns whether the record is confirmed. The store may answer late, after another membership change,
-        so the record is checked again after the answer. Raises ``KvorumError``.
+        The confirmation is an empty transaction that expects the record. The store's answer may be delayed
+        until after a membership change, so the record is read again afterwards. Raises ``KvorumError``.
         """
         path = records.path(node)
         expected = Expect.as_read(path, self._store.read(path))

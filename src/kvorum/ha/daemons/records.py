@@ -1,7 +1,10 @@
-"""Reads and writes fencing records in the store: ``ha/fence/NODE``, each a JSON object.
+"""Reads and encodes the fencing records in the store: ``ha/fence/NODE``, each a JSON object.
 
-A record's version matters in two places. A takeover's transaction fails if the version has changed, and each
-node reports in its heartbeats which version it has applied.
+A fencing record marks a node as lost. While the record exists, the other nodes don't confirm that node's
+heartbeats, so its lease expires.
+
+A record's version has two uses. The transaction that takes over the node's guests fails if the version has
+changed. Also, each node reports in its heartbeats which version it has applied.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ class Content(msgspec.Struct, frozen=True):
     """The content of a record."""
 
     boot: int
-    """The node's latest known boot number at the time when it was lost."""
+    """The last boot number that the manager knew for the node when the node was lost."""
 
 
 def path(node: str) -> str:

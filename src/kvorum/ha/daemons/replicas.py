@@ -27,7 +27,7 @@ Coverage = frozenset[tuple[str, str, str, tuple[str, ...]]]
 
 
 class _Read(NamedTuple):
-    """The data that decides which of a guest's disks are local."""
+    """A guest's configuration and the names of the shared storages. They determine which disks are local."""
 
     config: File
     shared: frozenset[str]
@@ -45,10 +45,12 @@ class ReplicaFacts:
         self._needs: MemoEach[int, _Read, Needs | None] = MemoEach(_needs)
 
     def copies(self, vmid: int, file: File) -> dict[str, float] | None:
-        """Map each node with a complete replica of a guest to the time of its newest restore point.
+        """Returns the nodes that have a complete replica of a guest, as the value for ``Resource.copies``.
 
-        ``file`` is the guest's configuration. Returns ``None`` if every node can access the disks. The result
-        is the value for ``Resource.copies``.
+        Each node is mapped to the time of its newest restore point. During an unfinished failover, the node
+        with the original disks is included too, with the time ``math.inf``.
+
+        ``file`` is the guest's configuration. Returns ``None`` if every node can access the guest's disks.
         """
         needs = self.needs(vmid, file)
         if needs is None:
@@ -59,7 +61,7 @@ class ReplicaFacts:
             found.setdefault(record.target, record.at)
             found[record.source] = math.inf  # the source still has the disks that the configuration names
         else:
-            found.pop(file.path.split("/")[1], None)  # the guest's own node has its disks
+            found.pop(file.path.split("/")[1], None)  # the guest's own node has the disks, not a replica
         return found
 
     def needs(self, vmid: int, file: File) -> Needs | None:
@@ -82,8 +84,8 @@ class ReplicaFacts:
     ) -> tuple[list[Operation], Failover | None]:
         """Returns the store operations that move a guest with local disks, and the failover record.
 
-        The record is ``None`` if the guest returns to its own disks instead of using a replica. ``last_sign``
-        is the time of the lost node's last heartbeat, in Unix seconds.
+        The record is ``None`` if the guest goes back to the node with its original disks instead of using a
+        replica. ``last_sign`` is the time of the lost node's last heartbeat, in Unix seconds.
         """
         vmid = vmid_of(what.sid)
         record, needs = failover.read(self._store, vmid), self.needs(vmid, file)
@@ -91,7 +93,7 @@ class ReplicaFacts:
         if record is not None and not record.settled:
             if what.target == record.source:
                 return _to_own_disks(file, what, record), None
-            # The guest never ran on the node that is lost now. Its disks are still on ``record.source``.
+            # The failover's target was lost before it ran the guest. The disks remain on ``record.source``.
             what, lock = replace(what, source=record.source), record.lock
             last_sign = record.at + record.lost_s
         copy = self._complete(vmid, needs).get(what.target) if needs is not None else None
@@ -120,17 +122,17 @@ def _needs(vmid: int, read: _Read) -> Needs | None:
     try:
         config = GuestConfig.parse(vmid, read.config.text, read.config.path)
     except KvorumError:
-        return None  # no node can start it
+        return None  # no node can start a guest with an invalid configuration
     return failover.needs(config, read.shared)
 
 
 def _from_replica(
     file: File, what: Takeover, needs: Needs, copy: Copy, last_sign: float, lock: str
 ) -> tuple[list[Operation], Failover]:
-    """Returns the operations that give a guest to a node with a replica, and the record of the failover.
+    """Returns the store operations that move a guest to a node with a replica, and the failover record.
 
-    The configuration stays locked until that node has switched the guest to the replica's disks. ``lock`` is
-    the lock that the guest gets back if it returns to its own disks.
+    The guest's configuration stays locked until the new node has switched the guest to the replica's disks.
+    ``lock`` is the guest's previous lock, which is restored if the failover is undone.
     """
     vmid = vmid_of(what.sid)
     record = Failover(

@@ -10,10 +10,11 @@ from kvorum.store import File, Operation, Rename, Write
 
 
 def operations(file: File, what: Takeover) -> list[Operation]:
-    """Returns the operations that move the configuration in ``file``.
+    """Returns the store operations that move a guest's configuration ``file`` to the takeover's target.
 
-    The lock is removed if its operation ended with the lost node. Other locks stay: the new node completes or
-    undoes their operation before it starts the guest.
+    The configuration's lock is removed if the interrupted operation, such as a backup, left nothing to
+    repair. Any other lock stays. For example, after an interrupted snapshot, the new node completes or undoes
+    the snapshot before it starts the guest.
     """
     target = config_path(what.target, vmid_of(what.sid))
     found: list[Operation] = [Rename(file.path, target)]

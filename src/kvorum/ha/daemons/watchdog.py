@@ -4,8 +4,8 @@
     watchdog.feed()                 # again and again, at least every ``watchdog.timeout`` seconds
     watchdog.close()                # disarms it
 
-A watchdog device is controlled through the kernel's interface (linux/watchdog.h). If the path is a Unix
-socket instead, as in the lab, a process behind the socket simulates the device. That process receives lines
+A watchdog device is controlled through the kernel's interface (linux/watchdog.h). In test clusters, the path
+may be a Unix socket instead. The process that listens on the socket simulates the device, and receives lines
 such as ``feed 5`` and ``close``.
 """
 
@@ -24,7 +24,7 @@ from kvorum.core.errors import KvorumError
 
 DEVICE = "/dev/watchdog"
 _SETTIMEOUT = 0xC0045706
-"""WDIOC_SETTIMEOUT: _IOWR('W', 6, int); the driver writes back what it has set."""
+"""The ioctl WDIOC_SETTIMEOUT, or _IOWR('W', 6, int). The driver writes back the timeout that it has set."""
 _MAGIC_CLOSE = b"V"
 _MODULE_NAME = Path("/sys/class/watchdog/watchdog0/identity")
 
@@ -33,7 +33,7 @@ class Watchdog(ABC):
     """An armed watchdog."""
 
     timeout: float
-    """Seconds from the last feeding to the reset, as the driver reports them."""
+    """The timeout that the driver reports: the seconds from the last ``feed`` to the reset."""
     kind: str = ""
     """The name of the device or its driver, for the log."""
 

@@ -1,4 +1,4 @@
-"""Encodes heartbeats. The format may only be extended, so that different versions understand each other."""
+"""Encodes heartbeats. Fields may only be appended, so that all versions of Kvorum understand each other."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ class WireBeat(msgspec.Struct, frozen=True, array_like=True):
     life: tuple[int, int]
     number: int
     echoes: Mapping[str, tuple[int, int, int]]
-    """The echo for each node: its boot number, start number and heartbeat number."""
+    """Each peer's latest confirmed heartbeat, as (boot number, start number, heartbeat number)."""
     reports: Mapping[str, tuple[float, float, int, float]]
     ballot: int = 0
     idle: bool = False
     fenced: float = 0.0
     certain: Mapping[str, float] = {}
-    """``Report.certain`` of each node."""
+    """The seconds until each other node is certain to be reset (``Report.certain``)."""
 
 
 def packed(beat: Beat) -> WireBeat:

@@ -1,4 +1,4 @@
-"""Checks whether HA can manage a guest, and finds warnings about the guest's protection."""
+"""Checks whether HA can manage a guest, and warns if HA could not recover the guest after a failure."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def refusals(store: Store, storages: StorageConfig, files: Draft, sid: str, home
 
 
 def check_rules(store: Store, before: Draft, after: Draft) -> None:
-    """Raise ``KvorumError`` if a change makes rules contradict each other, because HA would ignore them."""
+    """Raise ``KvorumError`` if a change makes rules contradict each other. HA would ignore such rules."""
     nodes = store.membership.nodes
     known = before.constraints(nodes).conflicts
     if new := [each for each in after.constraints(nodes).conflicts if each not in known]:
@@ -49,7 +49,7 @@ def check_rules(store: Store, before: Draft, after: Draft) -> None:
 
 
 def warnings(store: Store, files: Draft, sid: str, home: str) -> list[str]:
-    """Returns warnings about the limits of HA's protection for a resource, as sentences."""
+    """Returns warnings about situations in which HA could not recover a resource, as sentences."""
     nodes = store.membership.nodes
     found = _votes(store)
     if not targets(sid, home, files.constraints(nodes), nodes):
@@ -106,8 +106,8 @@ def _votes(store: Store) -> list[str]:
 def late_vote(configuration: Configuration, timing: Timing) -> list[str]:
     """Returns a warning if the quorum device's vote would come too late after a node fails.
 
-    A surviving node that needs this vote would then be reset by its watchdog. The list is empty if there is
-    no such risk.
+    If a surviving node needs that vote for a majority, its watchdog could reset it before the vote counts.
+    The list is empty if there is no such risk.
     """
     ballot = ballot_of(configuration)
     survives = all(Ballots([ballot]).majority(ballot.votes.keys() - {lost}) for lost in ballot.votes)

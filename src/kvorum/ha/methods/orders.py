@@ -1,4 +1,7 @@
-"""API methods that order the HA manager to move or stop resources, maintain nodes, and disarm or arm HA."""
+"""API methods that give orders to the HA manager.
+
+An order moves or stops a resource, switches a node's maintenance mode, or disarms or arms HA.
+"""
 
 from __future__ import annotations
 
@@ -148,9 +151,11 @@ async def arm(ctx: Context, p: NoParameters) -> None:
 
 
 async def _move(ctx: Context, p: Target, how: State) -> Moving:
-    """Order a move, unless the target has a resource that must not share a node with this one.
+    """Order the manager to move a resource to the node ``p.node``.
 
-    The answer lists the resources that block the move, or those that move along.
+    The answer lists the resources that move too, because a rule keeps them together. If a rule keeps the
+    resource apart from resources on the target, no order is given, and the answer lists these blocking
+    resources instead.
     """
     check_node(p.node, ctx.store.membership.nodes)
     read(ctx.store).resources.find(p.sid)

@@ -1,4 +1,4 @@
-"""API methods for HA rules, which decide on which nodes resources run and which of them share a node."""
+"""API methods for HA rules, which restrict where resources run and keep resources together or apart."""
 
 from __future__ import annotations
 
@@ -165,7 +165,7 @@ async def delete(ctx: Context, p: RulePath) -> None:
 
 
 def _of_groups(files: Draft) -> dict[str, Section]:
-    """Returns the equivalent node rule of each group that has resources, by rule name."""
+    """Convert each HA group that contains resources to an equivalent node rule. The keys are rule names."""
     groups = {group_rule(section.id): section for section in files.groups.file.sections}
     found = {}
     for rule in files.of_groups():
@@ -177,7 +177,7 @@ def _of_groups(files: Draft) -> dict[str, Section]:
 
 
 def _refuse_group(files: Draft, rule: str, instead: str) -> None:
-    """Raise ``Conflict`` if ``rule`` is the name under which an HA group is listed as a rule.
+    """Raise ``Conflict`` if the name ``rule`` stands for an HA group, such as ``ha-group-fast``.
 
     ``instead`` is the advice for the error message. A ``{}`` in it is replaced by the group's name.
     """
@@ -187,7 +187,9 @@ def _refuse_group(files: Draft, rule: str, instead: str) -> None:
 
 
 def _check(ctx: Context, type: str, given: Mapping[str, str]) -> None:
-    """Raise ``ParameterError`` for settings of another rule type, and for unknown nodes or guests."""
+    """Raise ``ParameterError`` if a setting doesn't fit the rule's type, or names an unknown node
+    or guest.
+    """
     for other, names in _OF_TYPE.items():
         if other != type and (foreign := sorted(given.keys() & set(names))):
             raise ParameterError(dict.fromkeys(foreign, f"it belongs to rules of type '{other}'"))

@@ -72,7 +72,7 @@ class GuestFate(TypedDict):
     target: NotRequired[str]
     """The node where the guest starts. Missing if the guest stays off."""
     cause: NotRequired[str]
-    """A code for why the guest stays off or does not fit on its target, such as ``memory``."""
+    """A code such as ``memory`` that says why the guest stays off or does not fit on its target node."""
     reason: NotRequired[str]
     """The cause as a sentence."""
 
@@ -84,7 +84,7 @@ class NodeOutlook(TypedDict):
     quorate: bool
     """Whether the other nodes have a majority of the votes."""
     guests: list[GuestFate]
-    """The guests that are running on the node, and those that HA is to start there."""
+    """The outcome for each guest that is running on the node or that HA is about to start there."""
     shutdown: OnShutdown
     """What happens to the node's HA guests after an orderly shutdown."""
     reboot: OnShutdown
@@ -114,7 +114,7 @@ async def outlook(ctx: Context, p: NoParameters) -> list[NodeOutlook]:
 
 
 def _majority_without(shape: Shape, node: str) -> bool:
-    """Returns whether the other nodes have more than half of all votes.
+    """Returns whether the nodes other than ``node`` have more than half of all votes.
 
     HA needs such a majority even if Corosync's options grant quorum with fewer votes.
     """

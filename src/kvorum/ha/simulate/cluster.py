@@ -1,7 +1,7 @@
 """Runs a scenario with simulated nodes, whose daemons use the code of ``manager`` and ``agent``.
 
-Time passes in rounds, in which each node's daemons act once, one node after the other. A batch of commands is
-executed every five rounds.
+Time passes in rounds. In each round, the nodes take turns, and each node's daemons act once. Every five
+rounds, the scenario's next batch of commands is executed.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ REST_SECONDS = 500
 """Seconds for which the cluster is observed after the last command."""
 END_SECONDS = 10_000
 SILENCE, RESET, FENCED = 3, 10, 12
-"""The seconds without contact after which a node counts as lost, resets itself, and counts as fenced."""
+"""A node without contact counts as lost after 3 seconds, resets itself after 10, and is fenced after 12."""
 
 _MEBIBYTE = 1 << 20
 Event = dict[str, Any]
@@ -99,7 +99,7 @@ class Cluster:
     # Membership, leases and watchdogs
 
     def _members(self) -> list[str]:
-        """Returns the nodes of the quorate membership."""
+        """Returns the nodes that are on and connected, or an empty list if they are not a majority."""
         reachable = [each.name for each in self._machines.values() if each.power and each.network]
         members = reachable if 2 * len(reachable) > len(self._machines) else []
         for name in members:
@@ -134,8 +134,9 @@ class Cluster:
     # The daemons
 
     def _manager(self) -> str:
-        """Returns the name of the deciding node: the first member that runs a CRM (empty if there
-        is none).
+        """Returns the name of the first member that runs a CRM, or an empty string if there is none.
+
+        This node makes the decisions for the cluster.
         """
         return next((name for name in self._members() if self._machines[name].crm), "")
 
@@ -184,7 +185,9 @@ class Cluster:
             self._leave(machine, agent.leaving)
 
     def _gives_up(self, machine: Machine, jobs: list[Job]) -> bool:
-        """Returns whether a node that is shutting down stops waiting for guests that failed to stop."""
+        """Returns whether a node should continue its shutdown although one of its guests has
+        failed to stop.
+        """
         failed = any(job.action is Action.STOP and not job.uid and job.sid in machine.running for job in jobs)
         return failed and machine.agent is not None and lrm.may_end(machine.agent, self._status, ())
 
@@ -225,7 +228,7 @@ class Cluster:
         runs = any(sid in each.running for each in self._machines.values())
         for each in self._machines.values():
             each.running.discard(sid)
-        if runs and live and not sid.startswith("fa:"):  # a test resource starts again, and may fail
+        if runs and live and not sid.startswith("fa:"):  # test resources restart, so a start can fail
             self._machines[target].running.add(sid)
         self._resources[sid] = replace(self._resources[sid], node=target)
 

@@ -1,4 +1,4 @@
-"""Implements ``kvorum ha simulate``, which tries HA decisions and failures without a cluster."""
+"""Implements ``kvorum ha simulate``, which shows how HA reacts to failures, without a real cluster."""
 
 from __future__ import annotations
 
@@ -57,9 +57,9 @@ def simulate(
     fence_agents: bool,
     replicas: bool,
 ) -> None:
-    """Run the scenario in FILE, or random failures, and print what happens, one JSON object a line.
+    """Simulate the scenario in FILE or random failures, and print each event as a line of JSON.
 
-    The last line has the states of all resources at the end. docs/design/ha.md describes the file.
+    The last line has the final states of all resources. docs/design/ha.md describes the format of FILE.
     """
     if (file is None) == (faults is None):
         raise click.UsageError("Name a scenario's FILE, or use --faults random.")

@@ -42,7 +42,10 @@ WORDS: Mapping[str, Mapping[str, str | Collection[str]]] = {
     "skip_round": {"daemon": ("crm", "lrm"), "rounds?": "number"},
     "set_version": {"node": "node", "version": ()},
 }
-"""Each command's arguments, with their kinds or allowed values. A trailing ``?`` marks an optional one."""
+"""Maps each command to its arguments, and each argument to its kind or its allowed values.
+
+An argument is optional if its name ends with ``?``.
+"""
 
 
 def read_command(

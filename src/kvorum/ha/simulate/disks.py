@@ -1,7 +1,7 @@
-"""Simulates local disks with replicas: the node with each guest's data, and the copies on other nodes.
+"""Simulates local disks and their replicas, and tracks which nodes hold each guest's data.
 
-The configuration of a guest names a volume. A replica is a copy of that volume at one moment. A guest that
-continues from a replica gets a new volume, so copies of the old one are then outdated.
+Each guest's configuration names one volume. A replica is a copy of that volume at one moment. When a guest
+fails over to a replica, it gets a new volume, and the copies of its old volume become outdated.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ RUN_SECONDS = 5.0
 
 
 class Disks:
-    """The disks of all guests, each on one node, and their replicas."""
+    """The disks of all guests and their replicas. Each disk is stored on one node."""
 
     def __init__(self, world: World, homes: Iterable[tuple[str, Owner]]) -> None:
         self._world = world
@@ -33,7 +33,10 @@ class Disks:
         self.places = {f"{sid}-0": home.node for sid, home in homes}
         """Maps each volume to the node that stores it."""
         self.waiting: dict[str, str] = {}
-        """The guests that have failed over but don't use their replica yet, each with its lost node."""
+        """The guests that have failed over, but are not yet switched to their replica's disks.
+
+        Each guest is mapped to the lost node, which has its original disks.
+        """
         self._copies: dict[tuple[str, str], Copy] = {}
         names = list(world.hosts)
         self._targets = {
@@ -72,15 +75,16 @@ class Disks:
         return frozenset((sid, node) for sid in self.volumes for node in self.copies(sid))
 
     def possible(self, sid: str, members: Collection[str]) -> bool:
-        """Returns whether one of the members has the guest's data or a complete replica."""
+        """Returns whether any node in ``members`` has the guest's disks or a complete replica."""
         return self.places[self.volumes[sid]] in members or any(node in members for node in self.copies(sid))
 
     def check_choices(
         self, takeovers: Iterable[Takeover], members: frozenset[str], in_maintenance: set[str]
     ) -> None:
-        """Raise ``Violation`` if a takeover loses more data than necessary.
+        """Raise ``Violation`` if a takeover uses a replica although an eligible node has newer data.
 
-        A node in maintenance gets no guests, but keeps those whose disks it has.
+        The eligible nodes are the members that are not in maintenance. The guest's current node is eligible
+        even in maintenance, if it has the guest's disks.
         """
         for each in takeovers:
             place = self.places[self.volumes[each.sid]]
@@ -123,6 +127,8 @@ class Disks:
         return copy is not None and copy.disks == {"scsi0": self.volumes[sid]}
 
     def _turn_round(self, sid: str, source: str, target: str) -> None:
-        """Reverse a replication job if the guest moves to the job's target, so that it copies back."""
+        """Reverse a replication job if the guest moves to the job's target. The job then copies to
+        ``source``.
+        """
         if target in self._targets[sid]:
             self._targets[sid] = (self._targets[sid] - {target}) | {source}

@@ -15,7 +15,7 @@ from kvorum.ha.timing import Timing
 PAUSES = (1.0, 4.0, 12.0, 45.0)
 """The possible pauses between two failures, in seconds.
 
-Only the longest pause gives the cluster enough time to settle for ``World.check``.
+Only the longest pause exceeds ``BOUND_SECONDS``, after which ``World.check`` expects the guests to run.
 """
 
 
@@ -88,13 +88,16 @@ def pause_daemons(world: World, host: Host) -> None:
 
 
 def _about_to_feed(world: World, host: Host) -> bool:
-    """Decide at random whether the LRM is paused between checking its lease and feeding the watchdog."""
+    """Returns whether a pause hits the LRM after it has checked its lease, but before it feeds the watchdog.
+
+    The answer is random if the watchdog is armed and the lease is valid, and ``False`` in all other cases.
+    """
     holds = host.liveness is not None and host.liveness.lease.holds(host.clock())
     return host.armed and holds and world.chance.random() < 0.5
 
 
 def restart_daemons(world: World, host: Host) -> None:
-    """The HA daemons restart, mostly within a second."""
+    """The HA daemons restart, usually within a second."""
     if host.liveness is None or host.frozen:
         return
     host.stop_daemons()
@@ -111,7 +114,7 @@ def restart_daemons(world: World, host: Host) -> None:
 
 
 def partition(world: World, host: Host) -> None:
-    """The network splits the nodes in two."""
+    """The network splits into two partitions."""
     _split(world, corosync=True, direct=True)
 
 
@@ -142,7 +145,7 @@ def _split(world: World, *, corosync: bool, direct: bool) -> None:
 
 
 def corosync_down(world: World, host: Host) -> None:
-    """Corosync ends on all nodes, while the network works."""
+    """Corosync stops on all nodes, but the network keeps working."""
     world.side.update(dict.fromkeys(world.side, -1))
     world.reconnect()
 
@@ -180,7 +183,7 @@ def migration(world: World, host: Host) -> None:
 
 
 def changed_votes(world: World, host: Host) -> None:
-    """An administrator changes a node's votes between one and two."""
+    """An administrator changes a node's votes from one to two, or from two to one."""
     view = world.store.views[host.name]
     if view is None or not view.quorate or host.name in world.store.broken:
         return

@@ -50,7 +50,10 @@ class Fields:
         return self.values[name]
 
     def text(self, name: str, default: str | None = None, choices: Collection[str] = ()) -> str:
-        """Returns a string field, which is required without a ``default``. ``choices`` limits its values."""
+        """Returns a string field. The field is required unless there is a ``default``.
+
+        If ``choices`` is not empty, the value must be one of them.
+        """
         found = default if default is not None and name not in self.values else self.any(name)
         if not isinstance(found, str) or (choices and found not in choices):
             hint = f"Choose one of {', '.join(sorted(choices))}." if choices else "Write a text."

@@ -26,9 +26,10 @@ if TYPE_CHECKING:
 
 
 START_SECONDS = (0.0, 0.0, 15.0)
-"""The maximum seconds by which the HA daemons start later than Corosync and the store.
+"""The possible limits, in seconds, for the delay between a node's boot and the start of its HA daemons.
 
-Each boot picks one of these limits at random.
+Each boot picks one limit at random, and then a random delay up to that limit. Corosync and the store start
+without a delay.
 """
 
 
@@ -48,10 +49,10 @@ class Host:
     """The heartbeat and lease state of the HA daemons, or ``None`` while they are stopped or paused."""
     agent: Agent | None = None
     power_of_others: Power = field(default_factory=Power)
-    """Tracks which other nodes this node's CRM switches off with fence agents."""
+    """Tracks the nodes that this node's CRM is switching off, or has switched off, with fence agents."""
     running: set[str] = field(default_factory=set)
     ballots: tuple[Ballot, ...] = ()
-    """The ballots that the node has saved to disk."""
+    """The ballots (distributions of votes) that the node has saved to disk."""
     inbox: list[Beat] = field(default_factory=list)
     """The heartbeats that arrived while the node was frozen."""
     armed: bool = False
@@ -60,13 +61,13 @@ class Host:
     timeout: float = 0.0
     """The timeout of the armed watchdog, in seconds."""
     resets_at: float = 0.0
-    """When the armed watchdog resets the node, in the world's time."""
+    """The simulation time at which the armed watchdog resets the node."""
     reports: tuple[Mode, Mapping[str, Result]] = (Mode.ACTIVE, {})
-    """The mode and the order results that the node's LRM last reported."""
+    """The LRM's last report: its mode, and the results of the manager's orders."""
     _lease: tuple[float, float] = (0.0, 0.0)
-    """The end of the lease and its watchdog's timeout, as kept in /run."""
+    """The lease's expiry time and the watchdog's timeout, which the real LRM saves in /run."""
     _final: object = None
-    """The latest version of the manager's record that the store has confirmed to this node."""
+    """The latest manager status that the store has confirmed to this node as committed."""
     _status: object = None
     _shown: object = None
     _seen: object = None
@@ -95,7 +96,7 @@ class Host:
         return self.fast or self.timeout <= FAST.watchdog
 
     def present(self) -> set[str]:
-        """Returns the guests whose process is here. This includes those paused for a migration."""
+        """Returns the guests that have a process on this node, including guests paused for a migration."""
         if not self.world.moving:
             return self.running
         return self.running | {sid for sid, source in self.world.moving.items() if source == self.name}
@@ -205,7 +206,7 @@ class Host:
     # The lease and the watchdog
 
     def _guard(self, liveness: Liveness, agent: Agent) -> None:
-        """Feed the watchdog while the lease holds, and disarm it if the node does not need it."""
+        """Feed the watchdog while the lease is valid, or disarm the watchdog if the node does not need it."""
         present, status = self.present(), self.files().status
         ends = agent.leaving is not None and lrm.may_end(agent, status, present)
         needed = not ends and lrm.needs_lease(agent, status, present)
@@ -221,7 +222,10 @@ class Host:
             self.feed()
 
     def _confirm(self, status: ManagerStatus) -> None:
-        """Ask the store to confirm the manager's record ``status``, and remember the record if it does."""
+        """Ask the store to confirm that the manager's ``status`` is committed.
+
+        If the store confirms it, ``status`` is saved in ``_final``.
+        """
         if self._confirming:
             return
         self._confirming, life = True, self.life
@@ -234,7 +238,7 @@ class Host:
         self._send(Transaction(status_version=self.files().status_version), answered)
 
     def feed(self) -> None:
-        """Feed the watchdog, then check the lease again."""
+        """Feed the watchdog, and reset the node if its lease has ended in the meantime."""
         if not self.armed and self.liveness is not None:
             self.timeout = self.liveness.lease.watchdog
         self.armed = True
@@ -246,7 +250,7 @@ class Host:
 
     def _act(self, liveness: Liveness, agent: Agent) -> None:
         files = self.files()
-        if files.status is not self._status:  # the mode changes without a lease, too
+        if files.status is not self._status:  # the LRM's mode is updated even without a lease
             self._status = files.status
             agent = replace(agent, mode=lrm.plan(agent, files.status, {}, ())[0].mode)
             self.agent, self.reports = agent, (agent.mode, self.reports[1])
@@ -279,7 +283,7 @@ class Host:
         return lrm.finish(agent, job, True, resources)
 
     def _use_replica(self, disks: Disks, sid: str) -> None:
-        """Switch a guest to its replica's disks on this node. The guest starts after the commit."""
+        """Switch a guest to its replica's disks on this node, once the store has committed the change."""
         life, version = self.life, self.files().homes[sid].version
 
         def written(done: bool) -> None:
@@ -315,7 +319,7 @@ class Host:
     # The CRM
 
     def _manage(self, liveness: Liveness) -> None:
-        """Run a round of decisions, if this node has the first name in a quorate membership."""
+        """Run a round of decisions if this node has quorum and its name sorts first among the members."""
         view, files = self.world.store.views[self.name], self.files()
         if view is None or not view.quorate or min(view.members) != self.name or self._deciding:
             return

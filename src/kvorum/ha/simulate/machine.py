@@ -47,11 +47,16 @@ class Machine:
 
 
 class Failures:
-    """Makes actions on test resources of type ``fa`` fail, as encoded in the resource's number.
+    """Injects failures into the actions on test resources, whose ids begin with ``fa:``.
 
-    The second digit is the number of starts that fail, the third the number of moves that fail, and the
-    fourth whether a stop fails. The sixth digit limits the failures to the node whose name ends with it (0:
-    all nodes).
+    The digits of the id say what fails:
+
+    - The second digit is the number of starts that fail before one succeeds.
+    - The third digit is the number of moves that fail before one succeeds.
+    - If the fourth digit is not 0, every stop fails.
+    - If the sixth digit is not 0, actions fail only on nodes whose name ends with that digit.
+
+    For example, ``fa:120`` fails to start twice, and starts on the third attempt.
     """
 
     def __init__(self) -> None:

@@ -1,4 +1,4 @@
-"""Reads a scenario: a cluster, its HA configuration, and the events in it."""
+"""Reads a scenario, which describes a cluster, its HA configuration, and the commands to simulate."""
 
 from __future__ import annotations
 

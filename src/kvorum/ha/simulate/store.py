@@ -1,9 +1,11 @@
-"""Simulates the configuration store: a total order of changes, membership views, and each node's copy.
+"""Simulates the configuration store: the order of its changes, its memberships, and each node's copy.
 
-A change is committed at once if the sender's view is quorate and has lost no member. Otherwise, the change is
-pending until a node that received it joins a quorate view, which may be much later. Until then, the nodes
-that received the change may already show it. So a node that remains without quorum may show a change that is
-never committed.
+A *view* is a membership as its nodes see it. A change is committed at once if the sender's view has quorum
+and still has all its members. Any other change stays pending until one of its recipients joins a view with
+quorum, which may be much later.
+
+The recipients may already show a pending change in their copies. So a node without quorum may show a change
+that is never committed.
 """
 
 from __future__ import annotations
@@ -16,9 +18,9 @@ from kvorum.ha.crm import EMPTY, Owner, Record, Shown, Transaction
 
 
 def carry_out(change: Transaction, shown: Shown, version: int) -> Shown | None:
-    """Apply ``change`` to ``shown``, and return the new state, whose version is ``version``.
+    """Apply ``change`` to the state ``shown``, and return the new state with the version ``version``.
 
-    Returns ``None`` if a version that the change expects does not match.
+    Returns ``None`` if a file in ``shown`` does not have the version that the change expects.
     """
     if change.status_version not in (None, shown.status_version):
         return None
@@ -63,7 +65,10 @@ class _Pending:
     holders: frozenset[str]
     """The nodes that have received the change."""
     done: bool | None = None
-    """Whether the change was committed, or ``None`` if undecided. Kept until the sender gets the answer."""
+    """Whether the change was committed, or ``None`` if that is not decided yet.
+
+    The result is kept here until it can be delivered to the sender.
+    """
 
 
 class Store:
@@ -75,7 +80,9 @@ class Store:
         """The state that each node's store shows, by node."""
         self.views: dict[str, View | None] = dict.fromkeys(self.shown)
         self.broken = set[str]()
-        """The nodes whose view has lost a member, and that have no new view yet."""
+        """The nodes that have lost contact with a member of their view, and have not formed a new
+        view yet.
+        """
         self.conflicts = self.overtaken = 0
         self.on_commit: Callable[[Transaction], None] = lambda change: None
         self._pending: list[_Pending] = []
@@ -86,8 +93,8 @@ class Store:
     ) -> None:
         """Send a change. ``on_answer`` is called with whether it was committed.
 
-        If the sender's view is not quorate or has lost a member, the change stays pending. Only the members
-        in ``reached`` receive it, and they show it before it is committed.
+        If the sender's view has no quorum or has lost a member, the change stays pending. In that case, only
+        the members in ``reached`` receive the change, and their copies show it before it is committed.
         """
         view = self.views[node]
         if view is not None and view.quorate and node not in self.broken:

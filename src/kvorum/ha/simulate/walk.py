@@ -30,11 +30,14 @@ from kvorum.ha.simulate.store import Answer, Store, View
 from kvorum.ha.timing import FAST, Timing
 
 FORMING_SECONDS = (1.5, 2.7)
-"""Seconds that Corosync needs for a new membership."""
+"""The minimum and maximum seconds that Corosync needs to form a new membership."""
 BOUND_SECONDS = 35.0
-"""Seconds without another failure after which every guest that can run must be running."""
+"""The deadline for recovery, in seconds after the last failure or repair.
+
+By then, every guest that can run must be running.
+"""
 AGENT_SECONDS = (0.2, 6.0)
-"""Seconds that a fence agent needs."""
+"""The minimum and maximum seconds that a fence agent needs to switch a node off."""
 AGENT_FAILS = 0.3
 """The probability that a fence agent fails."""
 RESET_SECONDS = 12.0
@@ -93,7 +96,10 @@ class World:
         self.counts = Counter[str]()
         self.events: list[dict[str, object]] = []
         self.outages: list[float] = []
-        """The downtimes of guests after a power loss, in seconds. Those with a further fault are left out."""
+        """The downtime of each guest that was recovered after a power loss, in seconds.
+
+        A downtime is not recorded if another failure or a repair happened during it.
+        """
         self.changed = 0.0
         """The time of the last failure or repair."""
         self.disks = Disks(self, list(homes.items())) if shape.replicas else None
@@ -107,7 +113,7 @@ class World:
         """The nodes that have the quorum device's vote."""
         self._device_since = 0.0
         self._believers: dict[str, float] = {}
-        """The time until which each node still believes that it has the quorum device's vote."""
+        """Maps each node that has lost the quorum device's vote to the time when it notices the loss."""
         self._queue: list[tuple[float, int, Callable[[], None]]] = []
         self._order = itertools.count()
         self._generation = 0
@@ -187,8 +193,8 @@ class World:
     def send(self, host: Host, change: Transaction, on_answer: Answer) -> None:
         """Send a node's change to the store. ``on_answer`` is called with whether it was committed.
 
-        If Corosync is forming a new membership, the change may be lost, or arrive on the node's side only, or
-        everywhere.
+        While Corosync is forming a new membership, delivery is random. The change may be lost, reach only the
+        sender's partition, or reach all nodes.
         """
         chance, reached = self.chance.random(), list(self.hosts)
         if chance < 0.3:
@@ -249,7 +255,10 @@ class World:
             self.store.form(View(members, alone, self.now), lives)
 
     def _ask_device(self, groups: list[frozenset[str]]) -> None:
-        """Let the quorum device give its vote to one side. The other side notices only after a delay."""
+        """Let the quorum device give its vote to one partition.
+
+        Nodes that lose the vote notice this only after a delay.
+        """
         side = self._device_side
         if not side or not any(group >= side for group in groups):
             winner = max(groups, key=lambda group: (len(group), self.chance.random()), default=frozenset())
@@ -259,7 +268,10 @@ class World:
             self._device_side, self._device_since = winner, self.now + FORMING_SECONDS[1]
 
     def _keeps_view(self, name: str, members: frozenset[str]) -> bool:
-        """Returns whether a node still has an intact view of ``members`` that relies on the device's vote."""
+        """Returns whether a node still believes that ``members`` have quorum through the device's vote.
+
+        This requires that the node's view consists of exactly these members, and has lost none of them.
+        """
         view = self.store.views[name]
         return (
             view is not None and view.by_device and view.members == members and name not in self.store.broken
@@ -325,7 +337,7 @@ class World:
         self.at(self.chance.uniform(5, 40), partial(self.power_on, host))
 
     def run_fence_agent(self, source: Host, name: str, version: int, on_end: Callable[[bool], None]) -> None:
-        """Let a node switch another one off, which takes some time and may fail.
+        """Let the node ``source`` switch the node ``name`` off. This takes some time and may fail.
 
         The fence agent is cancelled if the fencing record is deleted, or if ``source`` loses quorum.
         """
@@ -392,9 +404,10 @@ class World:
     # Guarantees
 
     def check(self) -> None:
-        """Raise ``Violation`` if a guest that could run is still off ``BOUND_SECONDS`` after the last fault.
+        """Raise ``Violation`` if HA has not recovered ``BOUND_SECONDS`` after the last failure or repair.
 
-        A guest may stay on a node in maintenance only if it can't move.
+        By then, every guest that can run must be running. Every guest that can move must also have left the
+        nodes that are in maintenance.
         """
         if self.now - self.changed < BOUND_SECONDS:
             return
@@ -428,7 +441,10 @@ class World:
                 raise Violation(self, f"{much}: {status}")
 
     def _keeps(self, node: str, members: frozenset[str]) -> bool:
-        """Returns whether a non-member keeps its guests, because it runs some and its heartbeats arrive."""
+        """Returns whether a node outside the quorate membership is allowed to keep its guests.
+
+        This is the case if the node runs at least one guest and its heartbeats still reach a member.
+        """
         host = self.hosts[node]
         heard = any(self.reaches(host, self.hosts[name]) for name in members)
         return node not in members and heard and bool(host.running) and host.liveness is not None
