@@ -1,7 +1,7 @@
-"""Runs a replica: passes events to it and carries out its effects, in one event loop.
+"""Runs a replica in an event loop: passes events to it and carries out its effects.
 
-``protocol.replica`` has the replica, which is pure. Its effects go to the disk (``disk``) and to the other
-members (``group``).
+The replica itself is a state machine without I/O (``protocol.replica``). This driver writes the replica's
+records to disk (``disk``), and sends its messages to the other members (``group``).
 """
 
 from __future__ import annotations
@@ -68,11 +68,14 @@ CLOCK_SECONDS = 0.5
 """Seconds between two ``Clock`` events."""
 
 OVERDUE_SECONDS = 0.05
-"""How long a request waits before its messages are first repeated, in seconds. A datagram may have been
-lost."""
+"""The seconds after which an unanswered request counts as overdue. The replica then repeats its messages,
+because a datagram may have been lost.
+"""
 
 Heard = Changed | StatusChanged | Published | LeaseTaken | DiskSynced
-"""The events for listeners. ``DiskSynced`` means that the previous changes are on this node's disk."""
+"""The events that listeners receive. ``DiskSynced`` means that the changes reported before it are on this
+node's disk.
+"""
 
 
 class ReplicaDriver:
@@ -81,7 +84,7 @@ class ReplicaDriver:
     def __init__(self, database: Path, group: Group, *, node: str, nodeid: int, ballot: Ballot) -> None:
         stored = load(database)
         if set(stored.view.members) == {0} and nodeid:
-            # A standalone node has become the first of a cluster. It keeps its history.
+            # A standalone node has become the first node of a new cluster. It keeps its history.
             stored.view = replace(stored.view, members={nodeid: node})
         elif not nodeid and list(stored.view.members.values()) == [node]:
             # The only node of a cluster has become a standalone node.
@@ -103,7 +106,9 @@ class ReplicaDriver:
         self._silent = False
         self.values = PublishedValues()
         self._own_values = PublishedValues()
-        """This node's newest values. ``values`` has them only after the group has delivered them."""
+        """The newest values that this node has published. They appear in ``values`` only after the group has
+        delivered them.
+        """
         self._broken = ""
         self._told_at = 0.0
         self._show: Callable[[Callable[[], None]], None] | None = None
@@ -129,7 +134,7 @@ class ReplicaDriver:
         return self._replica.status
 
     def listen(self, listener: Callable[[Heard], None]) -> Callable[[], None]:
-        """Call ``listener`` for every change, status and published value.
+        """Call ``listener`` for each event in ``Heard``, such as a change or a new status.
 
         Returns a function that removes the listener.
         """
@@ -137,10 +142,11 @@ class ReplicaDriver:
         return lambda: self._listeners.remove(listener)
 
     def show_before_synced(self, show: Callable[[Callable[[], None]], None] | None) -> None:
-        """Delay the acknowledgement of changes until they are visible in this node's /etc/pve.
+        """Set a callback that delays acknowledgements until the changes are visible in this node's /etc/pve.
 
-        ``show(then)`` must call ``then`` once the changes are visible, or after a short timeout.
-        ``fuse.kernel_cache`` sets this callback.
+        After each disk sync, the driver calls ``show`` with a function as its argument. ``show`` must call
+        that function once the changes are visible, or after a short timeout. ``fuse.kernel_cache`` sets the
+        callback.
         """
         self._show = show
 
@@ -157,15 +163,19 @@ class ReplicaDriver:
         self.feed(BallotChanged(replace(self._ballot, adopt=True)))
 
     def listen_at(self, address: str) -> None:
-        """Set this node's address on its first link, as it is now in corosync.conf."""
+        """Receive datagrams at ``address``, the address of this node's first link in corosync.conf.
+
+        If the address has changed, the node rejoins the group to announce it.
+        """
         if self._group.listen_at(address):
             reason = f"the address of this node is now {address}, so it is joining its group again"
             self._loop.call_soon(self.feed, Moved(reason))
 
     async def run(self) -> None:
-        """Be a member of the group until cancelled. Then leave, write what is queued, and close.
+        """Keep the replica in the group until the task is cancelled.
 
-        Listeners are not told that this node leaves. So clients keep the last status until the store has
+        On cancellation, the node leaves the group, writes the queued records and closes the database.
+        Listeners are not told that the node has left. So clients keep the last status until the store has
         restarted, and their writes wait for the restart instead of failing.
         """
         ticking = self._loop.create_task(self._tick())
@@ -187,7 +197,7 @@ class ReplicaDriver:
     async def transact(
         self, operations: Sequence[Operation], expect: Sequence[Expect], who: str, timeout: float
     ) -> int:
-        """Like ``Store.transact``."""
+        """Apply the operations as one atomic change. ``Store.transact`` describes the result and errors."""
         check_operations(operations)
         if self._broken:
             raise NoQuorum(self._broken)
@@ -207,7 +217,10 @@ class ReplicaDriver:
             del self._waiting[number]
 
     def _watch_oldest(self, oldest: int, seconds: float) -> None:
-        """Send ``RequestOverdue`` with exponential back-off while the same request remains the oldest."""
+        """Send ``RequestOverdue`` to the replica if the request ``oldest`` is still unanswered.
+
+        Then schedule the next check. The interval doubles each time that the same request is still waiting.
+        """
         waiting = next(iter(self._waiting), None)
         if waiting is None:
             self._watching = False
@@ -220,11 +233,17 @@ class ReplicaDriver:
         self._loop.call_later(seconds, self._watch_oldest, waiting, seconds)
 
     async def settle(self) -> None:
-        """Wait until the database has every change that this node has seen. Its history is then complete."""
+        """Wait until the database has every change that this node has seen.
+
+        Call this before reading the history of files from the database.
+        """
         await self._disk.settle()
 
     async def claim(self, name: str, owner: str, seconds: float) -> float:
-        """Like ``Store.hold``, or like ``Store.let_go`` if ``seconds`` is 0."""
+        """Acquire or renew a lease like ``Store.hold``.
+
+        If ``seconds`` is 0, release it (``Store.let_go``).
+        """
         asked_at = time.clock_gettime(time.CLOCK_BOOTTIME)
         self._requests += 1
         number = self._requests
@@ -276,7 +295,10 @@ class ReplicaDriver:
         self._carry_out(effects, before)
 
     def _carry_out(self, effects: Sequence[Effect], before: frozenset[int]) -> None:
-        """Carry out all effects except datagrams and disk writes. ``before`` lists the previous members."""
+        """Carry out all effects except datagrams and disk writes.
+
+        ``before`` contains the group's members as they were before the event.
+        """
         for effect in effects:
             match effect:  # as in the replica's ``step``, the frequent cases come first
                 case Persist() | SendDatagram():
@@ -316,7 +338,7 @@ class ReplicaDriver:
             case Leave(reason):
                 log.error("%s", reason)
                 self._loop.call_soon(self._group.leave, reason)
-            case Withdraw():  # the status contains the reason
+            case Withdraw():  # the reason is logged with the new status
                 self._group.withdraw()
             case Rejoin():
                 log.info("the store is joining its group again")

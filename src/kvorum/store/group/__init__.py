@@ -1,1 +1,1 @@
-"""The store's connections to other nodes: Corosync's process groups, and direct datagrams."""
+"""Connects the store to the other nodes, through Corosync's process groups and by direct datagrams."""

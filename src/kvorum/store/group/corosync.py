@@ -1,9 +1,12 @@
-"""Connects the replica to Corosync's closed process groups, and counts the votes with votequorum.
+"""Connects the replica to a Corosync process group (CPG), and reads the votes from votequorum.
 
-While a ring forms, votequorum still reports the QDevice's vote for the previous ring. Only a notification of
-the quorum service confirms the vote for the new ring. The vote counts after this partition has held it for a
-settling time (``qdevice_settling``). The settling time is short if a notification has confirmed the vote. It
-is long if the group's members changed without a new ring, because Corosync then sends no notification.
+The QDevice's vote needs special care. While Corosync forms a new ring, votequorum still reports the vote from
+the previous ring. So the vote counts only after this partition has held it for a settling time
+(``qdevice_settling``).
+
+The settling time can be short if Corosync's quorum service has sent a notification that confirms quorum for
+the new ring. If the group's members change within a ring, Corosync sends no such notification, and the long
+settling time applies.
 """
 
 from __future__ import annotations
@@ -40,11 +43,12 @@ _OPEN_SECONDS = 60.0
 _SEND_SECONDS = 10.0
 _RETRY_SECONDS = 1.0
 _COUNT_SECONDS = 1.0
-"""If the last vote count is older than this many seconds, the next incoming message triggers a recount.
+"""The age in seconds at which the vote count is out of date. The next incoming message then triggers a
+recount.
 
-votequorum only reports changes of quorum, so it does not report a QDevice's vote that comes or goes while the
-members alone have a majority. The recount is triggered by a message instead of a timer, because the query
-would block if Corosync hangs.
+Recounts are needed because votequorum only reports changes of quorum. While the members have a majority by
+themselves, the QDevice's vote can come or go without a report. A timer would be the wrong trigger, because
+the query blocks if Corosync hangs.
 """
 
 
@@ -61,13 +65,16 @@ class CorosyncGroup:
         settled: Path | None = None,
         inside: Callable[[], AbstractContextManager[None]] = contextlib.nullcontext,
     ) -> None:
-        """``address`` is this node's address for datagrams (its first link). ``listen_at`` can change it.
+        """Prepare the connection to Corosync. ``run`` opens it.
 
-        ``settle_seconds`` returns the time for which the QDevice's vote must be held before it counts. Its
-        argument says whether Corosync confirmed the vote for the current ring. ``settled`` is a file in /run
-        that records a settled vote, so that a restarted store need not wait again. ``inside`` returns a
-        context manager that is entered while connections are opened; tests use it to enter a network
-        namespace.
+        - ``address`` is the address of this node's first link, at which it receives datagrams.
+          ``listen_at`` can change it.
+        - ``settle_seconds`` returns how long the partition must hold the QDevice's vote before the vote
+          counts. Its argument says whether Corosync has confirmed the vote for the current ring.
+        - ``settled`` is a file in /run. It records that the settling time has passed, so that a restarted
+          store need not wait again.
+        - ``inside`` returns a context manager in which all connections are opened. Tests use it to enter a
+          network namespace.
         """
         self._on_ballot = on_ballot
         self._settle_seconds = settle_seconds
@@ -88,14 +95,16 @@ class CorosyncGroup:
         self._settling: asyncio.TimerHandle | None = None
         self._settled_file = settled
         self._settled_before = ""
-        """The ring and members (``_place``) for which the vote had settled before the store restarted."""
+        """The ring and members for which the QDevice's vote already counted before the store restarted, as
+        returned by ``_place``.
+        """
         if settled is not None and settled.exists():
             self._settled_before = settled.read_text()
         self._ballot = Ballot(votes=0, expected=1)
         self._counted_at = 0.0
         self._left = ""
         self._out = False
-        """Whether the node has withdrawn from the group. While it has, the group's events are dropped."""
+        """Whether this node has withdrawn from the group and therefore drops the group's events."""
         self._back = asyncio.Event()
         self._back.set()
 
@@ -111,7 +120,8 @@ class CorosyncGroup:
                     if not isinstance(error, CorosyncBusy):
                         log.warning("the store lost the connection to its group: %s", error)
                     if not isinstance(error, CorosyncGone | CorosyncBusy):
-                        # ``open_patiently`` pauses only for these two errors, and raises the others at once.
+                        # ``open_patiently`` waits before it retries after ``CorosyncGone`` or
+                        # ``CorosyncBusy``. It raises all other errors at once, so the wait must happen here.
                         await asyncio.sleep(_RETRY_SECONDS)
             handler(Left(self._left))
             await asyncio.get_running_loop().create_future()
@@ -172,9 +182,9 @@ class CorosyncGroup:
             )
 
     async def _session(self) -> None:
-        """Keep one connection to corosync until it is lost or ``withdraw`` ends it."""
+        """Connect to Corosync and join the group. Stay until the connection is lost or this node leaves."""
         await self._back.wait()
-        if self._left:  # ``leave`` also ends the wait
+        if self._left:  # the wait was ended by ``leave``, not by ``rejoin``
             return
         self._out = False
         loop = asyncio.get_running_loop()
@@ -281,8 +291,8 @@ class CorosyncGroup:
     def _tell_members(self) -> None:
         """Report the group's members and the current ring to the replica.
 
-        When a new ring forms, Corosync first reports the change of the group and then the ring. The replica
-        then gets the members twice.
+        When a new ring forms, Corosync reports the group's new members first and the new ring afterwards. So
+        the replica gets the same members twice.
         """
         if self._handler is not None and not self._out and self._ring is not None and self._members:
             self._unsettle()
@@ -292,7 +302,7 @@ class CorosyncGroup:
     # Votes
 
     def _said(self, quorate: bool, ring: RingId, _nodes: tuple[int, ...]) -> None:
-        """Handle a notification of the quorum service. Even a late notification is applied."""
+        """Handle a notification from Corosync's quorum service, even one for an earlier ring."""
         self._word = (ring.nodeid, ring.seq) if quorate else None
         if not quorate and self._ballot.qdevice:
             self._tell_ballot(Ballot(self._ballot.votes, self._ballot.expected))
@@ -301,7 +311,10 @@ class CorosyncGroup:
             self._unsettle()
 
     def _count_again(self) -> None:
-        """Recount the votes if the last count is old: Corosync doesn't report every QDevice vote change."""
+        """Recount the votes if the last count is older than ``_COUNT_SECONDS``.
+
+        This is needed because Corosync does not report every change of the QDevice's vote.
+        """
         if asyncio.get_running_loop().time() - self._counted_at > _COUNT_SECONDS:
             self._count()
 
@@ -355,9 +368,9 @@ class CorosyncGroup:
             self._settled_file.unlink(missing_ok=True)
 
     def _settled(self) -> None:
-        self._settled_before = ""  # a vote that comes back is a new one
+        self._settled_before = ""  # if the vote is lost and returns, it must settle again
         if self._settled_file is not None:
-            with contextlib.suppress(OSError):  # a full /run only makes the next run wait
+            with contextlib.suppress(OSError):  # without the file, a restarted store just waits again
                 self._settled_file.write_text(self._place())
         ballot = self._ballot
         self._ballot = Ballot(ballot.votes, ballot.expected, ballot.qdevice, True)

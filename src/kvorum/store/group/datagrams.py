@@ -1,15 +1,17 @@
-"""Sends encrypted datagrams between the stores of a cluster, outside Corosync's total order.
+"""Sends encrypted UDP datagrams between the stores of a cluster, bypassing Corosync.
 
-A datagram may be reordered, repeated or lost; ``protocol.sequencer`` and ``protocol.acks`` handle this. The
-store prefers datagrams to Corosync messages, because the latter cost processor time on every node.
+The store prefers datagrams because each Corosync message costs processor time on every node. A datagram may
+be reordered, repeated or lost. The modules ``protocol.datagram_sequencer`` and ``protocol.acks`` handle these
+cases.
 
-Each node listens at the address of its first link. It sends its address and the key for its datagrams to the
-members through Corosync, which encrypts them. The key changes with each ring, and receivers accept only a
-sender's current key. So a former member can't send anything. A datagram names no receiver, so it is encrypted
-only once, however many members it goes to.
+Each node listens at the address of its first link, and encrypts its datagrams with a key of its own. It
+announces the address and the key through Corosync, whose messages are encrypted. The node generates a new key
+at each membership change, and receivers accept only the current key. So a former member's datagrams are
+rejected. A datagram does not name its receiver, so it is encrypted only once for all receivers.
 
-Format: the sender's node id (4 bytes), a counter (8 bytes), and the message encrypted with AES-256-GCM. The
-first 12 bytes are the nonce (NIST SP 800-38D, 8.2.1: a counter is never repeated with the same key).
+A datagram consists of the sender's node id (4 bytes), a counter (8 bytes), and the message encrypted with
+AES-256-GCM. The first 12 bytes serve as the nonce. The counter never repeats under the same key, as NIST SP
+800-38D, 8.2.1 requires.
 """
 
 from __future__ import annotations
@@ -47,9 +49,10 @@ class DatagramTransport:
     """The socket of one node. Call all methods from the event loop's thread."""
 
     def __init__(self, nodeid: int, heard: Callable[[int, bytes], None]) -> None:
-        """``heard(node id, message)`` is called for each datagram that arrives.
+        """Create the transport. It has no socket until ``open`` is called.
 
-        It is called from the event loop, never from within a method of this class.
+        ``heard(node id, message)`` is called for each datagram that arrives. The call comes from the event
+        loop, never from within a public method of this class.
         """
         self._nodeid = nodeid
         self._heard = heard
@@ -82,10 +85,10 @@ class DatagramTransport:
             self._socket = None
 
     def reach(self) -> bytes:
-        """Start a new ring: generate a new key, and return it with this node's address (``PeerAddress``).
+        """Generate a new key, and forget the other members' addresses and keys.
 
-        The result is encoded for the other members, and is empty if the socket is not open. The other
-        members' addresses and keys are forgotten.
+        Call this at each membership change. Returns this node's address and the new key as an encoded
+        ``PeerAddress``, to be sent to the other members. Returns empty bytes if the socket is not open.
         """
         self._members = {}
         if self._socket is None:

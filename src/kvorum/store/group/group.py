@@ -1,4 +1,4 @@
-"""The interface to the group of replicas, and a group of one that needs no Corosync."""
+"""Defines the interface to the group of replicas, and a single-node group that needs no Corosync."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class Group(Protocol):
         ...
 
     def meet(self, reach: Mapping[int, bytes]) -> None:
-        """Set the addresses and keys for datagrams to the members of this ring."""
+        """Set the members' datagram addresses and encryption keys. ``reach`` has them by node id."""
         ...
 
     def listen_at(self, address: str) -> bool:

@@ -1,4 +1,4 @@
-"""The cluster's membership: the nodes in corosync.conf and the current members of the store's group."""
+"""Derives the cluster's membership from the nodes in corosync.conf and the store's current group."""
 
 from __future__ import annotations
 
@@ -13,13 +13,15 @@ if TYPE_CHECKING:
     from kvorum.store.protocol import Status  # only the store uses the state machine
 
 REMOVED = "removed-from-cluster"
-"""The name of a marker file next to the database, which says that the cluster has removed this node. Its
-content is shown as the reason why the node is read-only."""
+"""The name of a marker file in the database's directory. The file exists if the cluster has removed this
+node. Its content is shown as the reason why the node is read-only.
+"""
 WARNED = "cluster-warnings"
 """The key under which a node publishes its warnings about links and clocks, one per line."""
 _ADDRESSES = tuple(f"ring{link}_addr" for link in range(8))
-"""The keys of a node's addresses in corosync.conf. The first key that is present gives the node's address, so
-that address need not be on link 0."""
+"""The keys in corosync.conf that hold a node's addresses, one per link. A node need not have link 0, so the
+first key that exists gives its address.
+"""
 
 
 def standalone(node: str, address: str = "127.0.0.1") -> Membership:
@@ -28,12 +30,13 @@ def standalone(node: str, address: str = "127.0.0.1") -> Membership:
 
 
 class MembershipSource:
-    """Derives a ``Membership`` from the replica's status, and increases its version at each change."""
+    """Derives a ``Membership`` from the replica's status. Each new membership gets a higher version."""
 
     def __init__(self, config: Path | None, node: str, removed: Path | None = None) -> None:
-        """``config`` is corosync.conf, or ``None`` on a standalone node.
+        """Set the initial membership. A standalone node starts with quorum, and a cluster node without it.
 
-        ``removed`` is the file with the reason why the cluster removed this node (``REMOVED``).
+        ``config`` is the path of corosync.conf, or ``None`` on a standalone node. ``removed`` is the path of
+        the marker file ``REMOVED``, which exists if the cluster has removed this node.
         """
         self.config = config
         self._removed = removed
@@ -46,8 +49,8 @@ class MembershipSource:
     def update(self, status: Status) -> bool:
         """Apply a new status; returns whether ``current`` has changed.
 
-        During a view change, the membership keeps its previous ``quorate``, because writes wait for the
-        result instead of failing.
+        During a view change, ``quorate`` keeps its previous value, because writes wait for the view change to
+        end instead of failing.
         """
         old = self.current
         quorate, reason, adoptable = (

@@ -1,29 +1,32 @@
-"""Calculates how long a partition must hold the QDevice's vote before the vote counts.
+"""Calculates the settling time: how long a partition must hold the QDevice's vote before it counts.
 
-In general, this time is D + T + ``PAUSE_SECONDS``.
+In general, the settling time is the sum of three delays:
 
-- D: the QDevice's timeouts, after which a node that lost the vote reports it.
-- T: the longest time that Corosync takes to notice missing members (token and consensus).
+- The QDevice's ``timeout`` plus its ``sync_timeout``. After this time, a node that has lost the vote reports
+  the loss.
+- Corosync's ``token`` timeout plus its ``consensus`` timeout. After this time, Corosync has noticed any
+  missing members.
+- ``PAUSE_SECONDS``. A store that was frozen for longer than this leaves its group.
 
-After this time, no other partition's Corosync can still claim the vote, and a store that was frozen for
-longer than ``PAUSE_SECONDS`` leaves its group. The defaults are those of corosync.conf(5) and
-corosync-qdevice(8).
+Once the settling time has passed, no other partition can still be counting the vote. For timeouts that are
+not configured, this module uses the defaults from corosync.conf(5) and corosync-qdevice(8).
 
 A shorter time is enough if QNetd uses the ffsplit algorithm and Corosync has confirmed the vote for the
-current ring. The partition then only waits for QNetd's timeout for a silent node, for these reasons:
+current ring. The settling time is then only the timeout after which QNetd drops a silent node. This is safe
+for these reasons:
 
-- ffsplit gives the vote to a partition only after it has denied the vote to every connected node of the other
-  partitions, and each of these nodes has acknowledged the denial for its ring.
+- With ffsplit, QNetd first denies the vote to every connected node in the other partitions. It grants the
+  vote only after each of these nodes has acknowledged the denial for its ring.
 - A node that is disconnected from QNetd drops the vote by itself before it can get the vote again.
 - So every other partition has lost quorum at least briefly, and can't continue alone (``protocol.views``).
-- The exception is a node whose ring changed while the denial was in transit. Within its timeout, QNetd either
-  hears from that node or drops it.
+- One case remains: a node's ring may change while the denial is in transit. The wait covers this case,
+  because QNetd either hears from that node or drops it within the timeout.
 
 docs/design/cluster.md has an example.
 
-A restarted store need not wait again if Corosync's ring and the store's group are the same as before. All
-other partitions have been without quorum since the vote first counted in this ring, and they can't continue
-without a member of this partition.
+A restarted store need not wait again if Corosync's ring and the store's group are the same as before the
+restart. All other partitions have been without quorum since the vote first counted in this ring. To continue,
+they would need a member of this partition.
 """
 
 from __future__ import annotations
@@ -36,8 +39,9 @@ from kvorum.store.protocol import PAUSE_SECONDS
 _TOKEN_MS, _COEFFICIENT_MS = 3000, 650
 _DEVICE_MS, _DEVICE_SYNC_MS = 10_000, 30_000
 _GIVEN_UP = 1.5 * 0.8
-"""QNetd's timeout for a silent node, as a multiple of the QDevice's timeout: QNetd drops a node after 1.5
-heartbeats, and a heartbeat is 0.8 of the QDevice's timeout."""
+"""The time after which QNetd drops a silent node, as a multiple of the QDevice's ``timeout``. QNetd waits for
+1.5 heartbeat intervals, and one interval is 0.8 times ``timeout``.
+"""
 
 
 def settle_seconds(config: Path, said: bool = False) -> float:

@@ -1,16 +1,26 @@
-"""The store's replication protocol as a pure state machine.
+"""Implements the store's replication protocol as a pure state machine.
 
 ``Replica.step`` takes one event and returns the effects to carry out. It does no I/O, reads no clock and uses
 no random numbers, so it is tested by simulation. A replica holds these parts:
 
-- ``ViewChange`` agrees with the other members on a view, and on whether it may write.
-- ``Replication`` carries out the changes of one view. ``Sequencer`` gives them one order, and ``Entries``
-  applies them to the tree.
+- ``ViewChange`` agrees with the other members on a view, and on whether they may write. A view is a numbered
+  set of members.
+- ``Replication`` carries out the changes of one view. ``Sequencer`` puts the changes in one order, and
+  ``Entries`` applies them to the tree.
 - ``Requests`` tracks this node's requests until they are answered.
 - ``Claims`` asks for leases.
 - ``Withdrawal`` takes this node out of the group while it would slow down the others.
 
-All of them use ``MemberState``, whose ``Outbox`` collects the effects.
+All parts share one ``MemberState``, whose ``Outbox`` collects the effects.
+
+The protocol uses four counters:
+
+- The request number (``seq``) counts the requests of one daemon process.
+- The sequence number (``place``) counts the messages that the sequencer has ordered in one view. One message
+  can carry several requests.
+- The version (``version``) counts the entries of the history. Each applied request is an entry, and each view
+  begins with an empty entry.
+- The serial number (``serial``) counts the records that one daemon process writes to disk.
 """
 
 from kvorum.store.protocol.entries import Stored

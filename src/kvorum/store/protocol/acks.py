@@ -1,11 +1,14 @@
 """Tracks which members wait for an acknowledgement from this member, and how to send it to each.
 
-An acknowledgement says that this member has everything up to a sequence number of the view on disk. It goes
-to a waiting member as a datagram, or to the whole group by multicast. If a member asks for an acknowledgement
-that was already sent, the datagram must have been lost, so the acknowledgement is repeated by multicast. If a
-member asks before the data is on disk, it just keeps waiting.
+An acknowledgement says that this member has all messages up to a given sequence number on disk. It is sent as
+a datagram to a waiting member, or by multicast to the whole group.
 
-An acknowledgement never becomes invalid, so it does no harm if it arrives late or twice. Pure.
+A member that has waited too long asks for the acknowledgement (``AckRequest``). If the messages are already
+on disk, the datagram must have been lost, so the acknowledgement is repeated by multicast. If they are not on
+disk yet, the member has to keep waiting.
+
+An acknowledgement never becomes invalid, so it does no harm if it arrives late or twice. This module does no
+I/O.
 """
 
 from __future__ import annotations
@@ -30,28 +33,39 @@ class PendingAcks:
     """The acknowledgements that this member still has to send in one view."""
 
     def __init__(self, fallback: MulticastFallback) -> None:
-        """Start a new view. At first, every member waits for the acknowledgement of sequence number 0."""
+        """Start tracking a new view.
+
+        At first, every member waits for an acknowledgement of the view's empty first entry, which has the
+        sequence number 0.
+        """
         self._fallback = fallback
         self._by_multicast: int | None = 0
         """The sequence number to acknowledge by multicast, if any."""
         self._by_datagram: dict[int, int] = {}
-        """Maps each member that waits for a datagram to the sequence number that it needs acknowledged."""
+        """The awaited sequence number of each member that gets its acknowledgement by datagram."""
 
     def waits(self, member: int, place: int) -> None:
-        """Note that ``member`` waits for an acknowledgement of everything up to ``place``."""
+        """Note that ``member`` waits for an acknowledgement up to the sequence number ``place``."""
         if self._fallback.reaches(member, place):
             self._by_datagram[member] = place
         else:
             self._by_multicast = place
 
     def asked(self, member: int, place: int, on_disk: int) -> None:
-        """Handle an ``AckRequest`` of ``member``: if ``place`` is on disk, multicast its ack again."""
+        """Handle an ``AckRequest``, in which ``member`` asks for an acknowledgement of ``place``.
+
+        ``on_disk`` is the highest sequence number on this member's disk. If it has reached ``place``, the
+        first acknowledgement counts as lost, and the next one is sent by multicast.
+        """
         if place <= on_disk:
             self._fallback.lost(member, place)
             self._by_multicast = place if self._by_multicast is None else max(self._by_multicast, place)
 
     def synced(self, place: int) -> Recipients:
-        """Returns who gets an acknowledgement, now that everything up to ``place`` is on disk."""
+        """Returns who gets an acknowledgement, now that all messages up to ``place`` are on disk.
+
+        These members no longer count as waiting.
+        """
         everyone = self._by_multicast is not None and self._by_multicast <= place
         if everyone:
             self._by_multicast = None

@@ -1,12 +1,12 @@
-"""Keeps a checksum of every entry and of the whole tree, and updates them with each change.
+"""Keeps a checksum of each file and directory, and one of the whole tree.
 
-The tree's checksum (``root``) is the sum of all entries' checksums, so the cost of an update does not grow
+The tree's checksum (``root``) is the sum of all the other checksums, so the cost of an update does not grow
 with the tree. The checksums detect bugs and lost writes. They do not protect against forgery, since anyone
 who can send to the group can write anyway. Each checksum is a truncated SHA-256, because processors
 accelerate SHA-256.
 
-Members compare checksums in their first message, whose format never changes (``wire.GREETING``). So a new
-algorithm needs an additional field in that message.
+Members exchange the tree's checksum in their ``State`` messages. The existing fields of that message must
+never change (``wire.GREETING``), so a new checksum algorithm needs an additional field.
 """
 
 from __future__ import annotations

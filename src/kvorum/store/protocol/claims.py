@@ -1,6 +1,6 @@
-"""Claims leases for local callers.
+"""Requests leases from the group on behalf of local callers.
 
-A claim succeeds when every member has confirmed it (``Held``).
+A request for a lease is called a claim. It succeeds when every member has confirmed it with ``Held``.
 """
 
 from __future__ import annotations
@@ -36,7 +36,11 @@ class Claims:
         self._pending: dict[int, _Pending] = {}
 
     def make(self, claim: Claim) -> None:
-        """Send a claim to all members of the writable view, or refuse it."""
+        """Send a claim to all members, or refuse it at once.
+
+        The claim is refused if the lease is not available, or if this node is already claiming the same
+        lease.
+        """
         follows = self._leases.follows(claim.name, claim.owner)
         if any(one.claim.name == claim.name for one in self._pending.values()):
             self._answer(claim, Outcome.CONFLICT, BUSY_TEXT.format(name=claim.name))

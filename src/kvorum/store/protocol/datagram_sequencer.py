@@ -1,9 +1,8 @@
-"""A sequencer that sends its messages as datagrams, which take half the time of Corosync's messages.
+"""Orders the changes of a view like ``sequencer``, but sends the messages as datagrams.
 
-A multicast message costs processor time in Corosync on every node; a datagram does not. But datagrams arrive
-late, out of order, twice or never. ``SequenceBuffer`` restores their order. When a member asks for a message
-that was lost, the message is repeated by multicast. After a loss, multicast is used for a while
-(``MulticastFallback``).
+Datagrams take half the time of Corosync's multicast messages, which cost processor time on every node. But a
+datagram can arrive late, out of order, twice or never. ``SequenceBuffer`` restores the order. A lost message
+is repeated by multicast. After a loss, the sender keeps using multicast for a while (``MulticastFallback``).
 """
 
 from __future__ import annotations
@@ -44,10 +43,10 @@ class DatagramSequencer(Sequencer):
             flight.multicast = not self._send((self.first,), flight.message)
 
     def _send(self, to: tuple[int, ...], message: Append | Propose) -> bool:
-        """Send a message to the members ``to``; returns whether it went by datagram instead of multicast.
+        """Send a message to the members in ``to``; returns whether it was sent as a datagram.
 
-        Datagrams are used only if they reach all these members, and each member has already sent an
-        acknowledgement in this view.
+        A datagram is used only if every recipient currently gets datagrams (``MulticastFallback``) and has
+        already sent an acknowledgement in this view. In all other cases the message is multicast.
         """
         if all(self._on_disk[member] >= 0 and self._fallback.reaches(member, self.place) for member in to):
             return self._outbox.send_datagram(to, message)
@@ -61,7 +60,7 @@ class DatagramSequencer(Sequencer):
             self._take(kept.ordered)
 
     def _take(self, ordered: Append) -> None:
-        """Apply the messages that are next in the order, now that ``ordered`` has arrived."""
+        """Buffer the message ``ordered``, and apply all buffered messages that are next in sequence."""
         for turn in self._buffer.take(ordered):
             self.place = turn.number
             if turn.sender != self.me:
@@ -82,9 +81,13 @@ class DatagramSequencer(Sequencer):
     # Lost datagrams
 
     def repeat_lost(self, requests: Requests) -> None:
-        """Repeat by multicast whatever may have been lost.
+        """Recover from a lost datagram, because one of this node's requests is overdue.
 
-        The lost message may be a ``Propose`` to the sequencer, the sequencer's ``Append``, or an ``Ack``.
+        Three kinds of message may have been lost:
+
+        - This node's ``Propose``. It is sent again by multicast.
+        - The sequencer's ``Append``. This node asks for it with ``Resend``.
+        - Another member's ``Ack``. This node asks for it with ``AckRequest``.
         """
         place = requests.judged_at
         if place is not None and any(self._on_disk[member] < place for member in self._others):

@@ -1,7 +1,7 @@
-"""One member's copy of the replicated state: the tree, its version, and which requests were applied.
+"""Holds one member's copy of the replicated state: the tree, its version and the applied requests.
 
 Members that apply the same changes in the same order have the same state. They verify this by comparing the
-tree's checksum (``root``). Pure.
+tree's checksum (``root``). This module does no I/O.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class Stored:
 
 
 class Applied(msgspec.Struct, frozen=True):
-    """A change that was applied: the new content of each path, and the content before."""
+    """The result of an applied change: the new and the previous content of each changed path."""
 
     changes: tuple[Seen, ...]
     before: tuple[File | None, ...]
@@ -49,13 +49,16 @@ class Refused(msgspec.Struct, frozen=True):
 
 
 class Entries:
-    """The tree, its version, its checksums and the applied requests (``origins``), updated together."""
+    """The replicated state, whose parts are always updated together.
+
+    The parts are the tree, its version, its checksums and the table of applied requests (``origins``).
+    """
 
     def __init__(self, stored: Stored) -> None:
         self.tree = stored.tree
         self.version = stored.version
         self.last_view = stored.last_view
-        """The number of the view in which the last entry was made."""
+        """The number of the view in which the history's last entry was made."""
         self.origins = dict(stored.origins)
         self.checksums = Checksums(self.tree)
 
@@ -84,10 +87,10 @@ class Entries:
         return Applied(changes, before)
 
     def take_over(self, lead: messages.State, fetched: Fetched | None) -> Applied:
-        """Adopt the leader's history.
+        """Replace this member's history by the leader's. ``lead`` is the leader's ``State``.
 
-        ``fetched`` is the difference between the two trees, or ``None`` if they are equal. Raises
-        ``AssertionError`` when the resulting tree is not the leader's.
+        ``fetched`` is the difference between this member's tree and the leader's, or ``None`` if the trees
+        are equal. Raises ``AssertionError`` if they still differ afterwards.
         """
         changes, before = fetched.patch(self.tree, lead.version) if fetched else ((), ())
         self.checksums.update(changes)

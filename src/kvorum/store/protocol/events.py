@@ -1,4 +1,4 @@
-"""The events that a replica takes, and the effects that it returns."""
+"""Defines the events that a replica receives, and the effects that it returns."""
 
 from __future__ import annotations
 
@@ -20,9 +20,11 @@ class MembersChanged(msgspec.Struct, frozen=True):
     ring: tuple[int, int]
     members: frozenset[tuple[int, int]]
     now: float
-    """Unix seconds, only shown to people."""
+    """The time of the change in Unix seconds, for display only."""
     reach: bytes = b""
-    """The address and key for datagrams to this node in this ring; empty if it receives none."""
+    """This node's datagram address and encryption key, valid until the next membership change. Empty if this
+    node can't receive datagrams.
+    """
 
 
 class Left(msgspec.Struct, frozen=True):
@@ -52,33 +54,38 @@ class DatagramReceived(msgspec.Struct, frozen=True):
 
 
 class BallotChanged(msgspec.Struct, frozen=True):
-    """This node's votes, or what it knows of the cluster's votes, changed."""
+    """This node's count of the votes (its ``Ballot``) has changed."""
 
     ballot: Ballot
 
 
 class DiskSynced(msgspec.Struct, frozen=True):
-    """All records up to ``serial`` are on disk."""
+    """All records up to the serial number ``serial`` are on disk."""
 
     serial: int
 
 
 class DiskRefused(msgspec.Struct, frozen=True):
-    """The disk refuses writes, for the given ``reason``. The writes are retried until ``DiskSynced``."""
+    """The disk refuses writes, and ``reason`` says why.
+
+    The writes are retried, and ``DiskSynced`` reports when they have succeeded.
+    """
 
     reason: str
 
 
 class Clock(msgspec.Struct, frozen=True):
-    """Reports the time. ``now`` is in seconds of a monotonic clock that runs while the process is frozen.
+    """Reports the current time.
 
-    The driver sends this event at least twice a second. If the last ``Clock`` is older than half a second, a
-    new one precedes any other event.
+    ``now`` is in seconds of a monotonic clock, which keeps running while the process is frozen.
+
+    The driver sends this event at least twice a second. If more than half a second has passed since the last
+    ``Clock``, the driver sends a new one before any other event.
     """
 
     now: float
     date: float = 0.0
-    """Unix seconds, only shown to people."""
+    """The wall-clock time in Unix seconds, for display only."""
 
 
 class Request(msgspec.Struct, frozen=True):
@@ -119,13 +126,13 @@ class Claim(msgspec.Struct, frozen=True):
 
 
 class TimerExpired(msgspec.Struct, frozen=True):
-    """The timer with this number has expired. The event is ignored unless it is for the newest timer."""
+    """The timer ``number`` has expired. The replica ignores all timers except the newest."""
 
     number: int
 
 
 class PublishLocal(msgspec.Struct, frozen=True):
-    """A local caller publishes a value, which is kept in memory only, for ``ttl`` seconds."""
+    """A local caller publishes a value. All members keep it in memory for ``ttl`` seconds."""
 
     key: str
     value: bytes
@@ -165,13 +172,16 @@ class SendDatagram(msgspec.Struct, frozen=True):
 
 
 class SetPeers(msgspec.Struct, frozen=True):
-    """Set the peers for datagrams. ``reach`` maps each node id to that node's address and key."""
+    """Set the nodes with which this node exchanges datagrams.
+
+    ``reach`` maps each node id to that node's address and encryption key.
+    """
 
     reach: dict[int, bytes]
 
 
 class Record(msgspec.Struct, frozen=True):
-    """One step of the history, to be written atomically."""
+    """One update of the stored state, which must be written to disk atomically."""
 
     serial: int
     version: int
@@ -182,8 +192,9 @@ class Record(msgspec.Struct, frozen=True):
     before: tuple[File | None, ...] = ()
     """The previous content of each changed path."""
     origins: dict[str, Origin] | None = None
-    """The complete new table of applied requests, if it was replaced. Otherwise ``None``, and at most the
-    entry in ``origin`` has changed."""
+    """The new table of applied requests if this record replaces the whole table, else ``None``. A record that
+    updates a single row of the table has that row in ``origin``.
+    """
     origin: tuple[str, Origin] | None = None
     who: str = ""
     node: str = ""
@@ -223,7 +234,9 @@ class Changed(msgspec.Struct, frozen=True):
     changes: tuple[Change, ...]
     root: bytes
     node: str = ""
-    """The node that requested the change; empty for the start of a view and for fetched changes."""
+    """The node that requested the change. Empty for the first entry of a view, and for changes that were
+    fetched from the leader.
+    """
 
 
 class Status(msgspec.Struct, frozen=True):
@@ -231,7 +244,7 @@ class Status(msgspec.Struct, frozen=True):
 
     writable: bool
     changing: bool
-    """Whether the members are still comparing their states, so that ``writable`` may change soon."""
+    """Whether a view change is running or about to start, so that ``writable`` may change soon."""
     reason: str
     members: frozenset[int]
     adoptable: bool = False
@@ -275,7 +288,10 @@ class Leave(msgspec.Struct, frozen=True):
 
 
 class Withdraw(msgspec.Struct, frozen=True):
-    """Leave the group until ``Rejoin``, and pass on none of its events meanwhile. ``reason`` says why."""
+    """Leave the group temporarily, for the given ``reason``.
+
+    Pass none of the group's events to the replica until the effect ``Rejoin`` follows.
+    """
 
     reason: str
 

@@ -1,9 +1,11 @@
 """Decides for each member of a view whether to send it datagrams or to use multicast.
 
-A datagram is cheaper than a multicast message, which costs every node's Corosync processor time. But a
-datagram can be lost, and a firewall may block all of them. After a loss, the member gets the next messages by
-multicast. Each further loss soon after the last one doubles the length of that period. Periods are measured
-in sequence numbers of the view (``place``), not in time. Pure.
+A datagram is cheaper than a multicast message, which costs processor time in Corosync on every node. But a
+datagram can be lost, and a firewall may block all of them. So after a loss, messages to the affected member
+are multicast for a period.
+
+The period is measured in sequence numbers (``place``), not in time, and is 8 at first. It doubles if another
+datagram is lost during the period or within 8 sequence numbers of its end. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -11,9 +13,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 FALLBACK_PLACES = 8
-"""For how many sequence numbers a member gets multicast after its first lost datagram."""
+"""The length of the multicast period after a first lost datagram, in sequence numbers."""
 FALLBACK_MAX = 1024
-"""The longest fallback to multicast, in sequence numbers. It is reached if datagrams never get through."""
+"""The maximum length of a multicast period, in sequence numbers. A period grows to this length if datagrams
+never get through.
+"""
 
 
 class MulticastFallback:
@@ -23,15 +27,14 @@ class MulticastFallback:
         """``reached`` contains the node ids of the members that can receive datagrams."""
         self._reached = frozenset(reached)
         self._until: dict[int, tuple[int, int]] = {}
-        """Maps each member to the last sequence number that it gets by multicast, and the length of that
-        fallback."""
+        """Maps a member to its latest multicast period, as (last sequence number, length)."""
 
     def reaches(self, member: int, place: int) -> bool:
-        """Returns whether ``member`` gets the message with the sequence number ``place`` by datagram."""
+        """Returns whether to use a datagram for ``member`` at the sequence number ``place``."""
         return member in self._reached and place > self._until.get(member, (-1, 0))[0]
 
     def lost(self, member: int, place: int) -> None:
-        """Note that ``member`` did not get the datagram with the sequence number ``place``."""
+        """Start a multicast period for ``member``, which missed a datagram at sequence number ``place``."""
         until, span = self._until.get(member, (-1, 0))
         again = span and place <= until + FALLBACK_PLACES
         span = min(2 * span, FALLBACK_MAX) if again else FALLBACK_PLACES

@@ -1,12 +1,13 @@
-"""Splits messages into frames that fit Corosync's limit, and joins them again.
+"""Splits messages into frames that fit Corosync's size limit, and joins them again.
 
-A frame is two bytes (protocol version, flags) and a part of the message. This layout is the same in every
-protocol version; ``wire`` handles the differences between versions. The frames of one sender arrive in order.
-A membership change between two frames of a message makes the message obsolete, so ``reset`` drops incomplete
-ones.
+A frame consists of a two-byte header (protocol version, flags) and a part of the message. This layout is the
+same in every protocol version. The module ``wire`` handles the differences between versions.
 
-A large message is compressed (zlib) if that makes it much smaller, since Corosync's cost grows with each
-byte.
+The frames of one sender arrive in order. If the membership changes between two frames of a message, the
+message is obsolete. So ``Assembly.reset`` drops all incomplete messages.
+
+Corosync's cost grows with each byte. So a large message is compressed with zlib if that makes it much
+smaller.
 """
 
 from __future__ import annotations
@@ -14,8 +15,9 @@ from __future__ import annotations
 import zlib
 
 FRAME_BYTES = 256 * 1024
-"""The maximum payload of a frame. Corosync accepts at most 1 MiB per message, and smaller frames let other
-senders' messages through in between."""
+"""The maximum payload of a frame. Corosync accepts up to 1 MiB per message. Frames are smaller than that, so
+that a large message does not hold up other senders.
+"""
 MESSAGE_BYTES = 160 << 20
 """The maximum size of a message. No valid message is larger, because the whole store holds at most 128
 MiB."""
@@ -30,7 +32,7 @@ frame."""
 
 
 def split(message: bytes, version: int) -> tuple[bytes, ...]:
-    """Returns the frames that carry ``message``, in order. ``version`` is the format of the message."""
+    """Returns the frames that carry ``message``, in order. ``version`` is its protocol version."""
     if len(message) < _PACK_BYTES:
         return (_WHOLE[version] + message,)
     packed = _pack(message)
@@ -46,7 +48,10 @@ def split(message: bytes, version: int) -> tuple[bytes, ...]:
 
 
 def whole(frame: bytes) -> bytes:
-    """Returns the message in a single frame. Raises ``ValueError`` if it is incomplete or damaged."""
+    """Returns the message in ``frame``, which must be the message's only frame.
+
+    Raises ``ValueError`` if the frame is damaged or contains only a part of a message.
+    """
     flags = _flags(frame)
     if not (flags & _FIRST and flags & _LAST):
         raise ValueError(f"a frame of {len(frame)} bytes is only a part of a message")
@@ -54,7 +59,7 @@ def whole(frame: bytes) -> bytes:
 
 
 class Assembly:
-    """Joins the frames of each sender."""
+    """Reassembles messages from their frames, separately for each sender."""
 
     def __init__(self) -> None:
         self._parts: dict[int, list[bytes]] = {}
@@ -98,7 +103,7 @@ def _content(joined: bytes, flags: int) -> bytes:
 
 
 def _pack(message: bytes) -> bytes | None:
-    """Returns the compressed message, or ``None`` if it does not get much smaller."""
+    """Returns the compressed message, or ``None`` if a sample of it shrinks by less than a quarter."""
     middle = len(message) // 2
     sample = message[middle : middle + _SAMPLE_BYTES]
     if len(zlib.compress(sample, 1)) > len(sample) * 3 // 4:

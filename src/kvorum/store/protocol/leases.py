@@ -1,18 +1,22 @@
-"""Leases: exclusive rights that expire unless their owner renews them. They are kept in memory only.
+"""Tracks leases, which are exclusive rights that expire unless their owner renews them.
 
-Invariant: no two owners hold the same name at once, as long as the clocks of the nodes run equally fast to
-within ``MARGIN_SECONDS``.
+Leases are kept in memory only. This module does no I/O.
 
-- The owner holds the lease only once every member of a writable view has confirmed the claim. But the owner
-  measures the lease's duration from the moment at which it sent the claim.
-- Another node that wants the lease waits for the whole duration plus a margin, measured from the last renewal
-  that it received. A renewal is received later than it is sent, so this wait outlasts the lease.
-- If two claims compete, the group's total order decides. Each claim names the grant that it replaces, and
-  only the first claim that names a given grant succeeds.
+Invariant: a lease never has two owners at once. This assumes that the nodes' clocks drift apart by less than
+``MARGIN_SECONDS`` during a lease.
 
-A new view adopts the leader's leases, since all members of the newest view have received every grant made in
-it. If no member remembers the leases (all restarted, or an administrator adopted a history), nothing is
-granted until the longest possible forgotten lease has expired. Pure.
+- An owner holds a lease only after every member of a writable view has confirmed the owner's claim. But the
+  owner counts the lease's duration from the moment when it sent the claim.
+- Every other node counts from the moment when it received the last claim or renewal, and adds a margin. A
+  message is received after it is sent, so the lease always expires first for its owner.
+- If two claims compete, the group's total order decides. Grants are numbered, and each claim names the grant
+  that it replaces. If two claims name the same grant, only the first one succeeds.
+
+When a view begins, all members copy the leader's leases. The leader was a member of the newest view, so it
+has received every grant that was made in that view.
+
+In two cases the leader may not know all leases: it has restarted, or an administrator has run
+``pvecm adopt``. The granting of new leases then pauses until the longest possible lease has expired.
 """
 
 from __future__ import annotations
@@ -39,20 +43,21 @@ class Refusal:
 
 
 class Leases:
-    """The leases that this replica knows. Times are those of ``Clock`` events."""
+    """The leases that this replica knows. All times come from the monotonic clock in ``Clock`` events."""
 
     def __init__(self, seconds_max: float = SECONDS_MAX) -> None:
         """``seconds_max`` is the longest duration that any owner may ask for."""
         self._seconds_max = seconds_max
         self.count = 0
-        """The number of the last grant."""
+        """The number of the most recent grant. Renewals and releases count as grants, too."""
         self._now = 0.0
         self._leases: dict[str, Lease] = {}
         self._heard: dict[str, float] = {}
-        """The time at which this replica received each lease's last grant or renewal."""
+        """Maps each lease's name to the time when this replica received its last grant or renewal."""
         self._remembers_from = seconds_max + MARGIN_SECONDS
-        """The time by which all leases that no member remembers, such as those from before a restart, have
-        expired."""
+        """The time until which no new leases are granted. Before this time, an unknown lease may still be
+        valid, such as one from before a restart.
+        """
 
     @property
     def leases(self) -> tuple[Lease, ...]:
@@ -60,16 +65,20 @@ class Leases:
         return tuple(self._leases.values())
 
     def clock(self, now: float) -> None:
-        """Set the current time. The first call starts the wait for leases from before the restart."""
+        """Set the current time.
+
+        The first call starts a pause in which no new leases are granted, because leases from before the
+        restart may still be valid.
+        """
         if not self._now:
             self._remembers_from += now
         self._now = now
 
     def follows(self, name: str, owner: str) -> int | Refusal:
-        """Checks whether ``owner`` may claim the lease ``name`` now, and returns a ``Refusal`` if not.
+        """Returns the number of the grant that a claim by ``owner`` for the lease ``name`` would replace.
 
-        Otherwise returns the number of the lease's last grant, which the claim must name, or 0 if there is
-        none.
+        The claim must contain this number, which is 0 if the lease has no owner. Returns a ``Refusal``
+        instead if ``owner`` may not claim the lease now.
         """
         held = self._leases.get(name)
         if held is not None and held.owner == owner:
@@ -90,17 +99,18 @@ class Leases:
         return held.number
 
     def take(self, hold: Hold) -> bool:
-        """Apply a claim in the group's total order; returns whether it succeeded.
+        """Apply a claim that the group has delivered; returns whether it succeeded.
 
-        A claim for 0 seconds releases the lease.
+        The claim fails if another claim for the same lease came first. A claim for 0 seconds releases the
+        lease.
         """
         held = self._leases.get(hold.name)
         if hold.follows != (held.number if held else 0):
             return False
         self.count += 1
         if hold.seconds > 0:
-            # A renewal never shortens the lease: its owner may miss the confirmation and rely on the previous
-            # duration.
+            # A renewal never shortens the lease. The owner may miss the confirmation of the renewal, and
+            # would then still rely on the previous duration.
             before = held.seconds if held is not None and held.owner == hold.owner else 0.0
             seconds = max(before, hold.seconds)
             self._leases[hold.name] = Lease(hold.name, hold.owner, seconds, self.count)
@@ -112,16 +122,20 @@ class Leases:
 
     @property
     def forgotten_for(self) -> float:
-        """The seconds until every lease that no member remembers must have expired."""
+        """The seconds until new leases are granted again, or 0 if granting is not paused (see ``forget``)."""
         return max(0.0, self._remembers_from - self._now)
 
     def adopt(self, leases: Iterable[Lease], count: int, forgotten_for: float) -> None:
-        """Replace the leases by those of the leader."""
+        """Replace this replica's leases with the leader's. The duration of each lease starts again now."""
         self._leases = {lease.name: lease for lease in leases}
         self._heard = dict.fromkeys(self._leases, self._now)
         self.count = count
         self._remembers_from = self._now + forgotten_for
 
     def forget(self) -> None:
-        """Grant no new leases until all leases that no member remembers must have expired."""
+        """Pause the granting of new leases, because this replica may not know all earlier leases.
+
+        Granting resumes when the longest possible lease has expired. During the pause, an owner can still
+        renew a lease that this replica knows.
+        """
         self._remembers_from = self._now + self._seconds_max + MARGIN_SECONDS

@@ -1,4 +1,4 @@
-"""The state that all parts of a replica use."""
+"""Holds the state that all parts of a replica share."""
 
 from __future__ import annotations
 
@@ -30,11 +30,14 @@ class MemberState:
         """The time of the last ``Clock`` event, in Unix seconds."""
 
     def were_together(self, date: float) -> None:
-        """Record that the members of the current view were together at ``date``."""
+        """Note that all members of the current view were still connected to each other at ``date``."""
         self.view = replace(self.view, time=max(self.view.time, date))
 
     def state_message(self, tag: Tag, direct: bool, ballot: Ballot, *, time: float, reach: bytes) -> State:
-        """Returns the message that begins a view change. ``State`` describes the parameters."""
+        """Returns the ``State`` message that this member sends at the start of a view change.
+
+        The parameters become the message's fields of the same names.
+        """
         return State(
             tag=tag,
             name=self.name,

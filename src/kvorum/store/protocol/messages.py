@@ -1,7 +1,8 @@
-"""The messages between replicas, in MessagePack: version 3 of the protocol.
+"""Defines the messages that replicas exchange in version 3 of the protocol, encoded as MessagePack.
 
-The format is append-only. New fields go at the end and have a default; tags and positions are never reused. A
-change that members with an older package would misread needs a new version (``wire``).
+The format is append-only. New fields go at the end and have a default. Type tags and field positions are
+never reused. If members with an older package would misread a changed message, the change needs a new
+protocol version (see ``wire``).
 """
 
 from __future__ import annotations
@@ -14,15 +15,16 @@ from kvorum.store.api import Expect, File, Operation
 
 
 class View(msgspec.Struct, frozen=True, array_like=True):
-    """A membership that may write: its number, and its members (node id to name)."""
+    """A numbered set of members that may write together. ``members`` maps node ids to node names."""
 
     number: int = 0
     members: dict[int, str] = {}
     time: float = 0.0
-    """When all members were last together, as far as the sender knows. Unix seconds, for display only."""
+    """The last time at which all members were known to be connected. Unix seconds, for display only."""
     history: str = ""
-    """A unique name that tells this cluster's history from other clusters'. It is chosen in the first view
-    and never changes."""
+    """A unique name for this cluster's history. Members compare it to detect a node with another cluster's
+    data. The name is chosen in the first view and never changes.
+    """
 
 
 class Ballot(msgspec.Struct, frozen=True, array_like=True):
@@ -30,31 +32,39 @@ class Ballot(msgspec.Struct, frozen=True, array_like=True):
 
     votes: int = 1
     expected: int = 1
-    """All votes of the cluster, including the QDevice's."""
+    """The total number of votes in the cluster, including the QDevice's."""
     qdevice: int = 0
     """The QDevice's votes if Corosync counts them for this partition, else 0."""
     settled: bool = False
-    """Whether this partition has held the QDevice's vote for so long that no other partition can still count
-    it."""
+    """Whether this partition has held the QDevice's vote for the settling time. After that time, no other
+    partition can still be counting the vote.
+    """
     adopt: bool = False
-    """Whether an administrator declared this partition's history the valid one (``pvecm adopt``)."""
+    """Whether an administrator has allowed this partition to continue without the missing nodes (``pvecm
+    adopt``).
+    """
 
 
 class Origin(msgspec.Struct, frozen=True, array_like=True):
-    """Records which requests of one daemon process were applied: all up to ``seq``, except ``failed``."""
+    """Records which requests of one daemon process are part of the history.
+
+    All requests up to the request number ``seq`` were processed. ``failed`` lists the numbers of the refused
+    requests, and the rest were applied.
+    """
 
     seq: int
     version: int
-    """The store's version after the request ``seq``. When there are too many origins, the one with the lowest
-    version is dropped."""
+    """The store's version after the process's last applied request. When there are too many origins, the one
+    with the lowest version is dropped.
+    """
     failed: tuple[int, ...] = ()
 
 
 class Tag(msgspec.Struct, frozen=True, array_like=True):
-    """Identifies one attempt of a view change: the ring, its members, and the number of the attempt."""
+    """Identifies one attempt at a view change by Corosync's ring, the members and an attempt number."""
 
     ring: tuple[int, int]
-    """Totem's ring id: (representative's node id, sequence)."""
+    """The id of Corosync's Totem ring, as (node id of the ring's representative, ring counter)."""
     members: tuple[tuple[int, int], ...]
     """Pairs of node id and process id, sorted."""
     attempt: int
@@ -78,42 +88,44 @@ class State(msgspec.Struct, frozen=True, array_like=True, tag=1):
     view: View
     """The newest view that this member has formed or learned of."""
     last_view: int
-    """The number of the view in which this member's last entry was made."""
+    """The number of the view in which the last entry of this member's history was made."""
     version: int
     root: bytes
     """The checksum of the whole tree."""
     direct: bool
-    """Whether this member was in ``view`` and has had quorum without interruption since then."""
+    """Whether this member took part in ``view``, and has had quorum without interruption since then."""
     ballot: Ballot
     applied: dict[str, Origin]
     time: float
     leases: tuple[Lease, ...] = ()
     lease_count: int = 0
     forgotten_for: float = 0.0
-    """The seconds until every lease that the sender does not remember must have expired."""
+    """The seconds until the sender grants new leases again (``Leases.forgotten_for``)."""
     reach: bytes = b""
     """The sender's address and key for datagrams; empty when it has no datagram transport."""
     speaks: tuple[int, int] = (3, 3)
     """The oldest and the newest protocol version that the sender speaks (``wire``)."""
     package: str = ""
-    """The version of the sender's package, only shown to people. Empty for 0.1.0."""
+    """The version of the sender's Kvorum package, for display only. Version 0.1.0 leaves it empty."""
 
 
 class Votes(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """The votes of a member changed while the members stayed the same."""
+    """Announces that the sender's ballot has changed while the membership stayed the same."""
 
     ballot: Ballot
 
 
 class Index(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """The checksum of each path, sent by a member whose tree differs from the leader's."""
+    """The checksum of each path in the sender's tree. A member sends it if its tree differs from the
+    leader's.
+    """
 
     tag: Tag
     entries: dict[str, bytes]
 
 
 class Piece(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """A part of the difference between the leader's tree and that of the member ``to``."""
+    """A part of the changes that the member ``to`` needs to make its tree equal to the leader's."""
 
     tag: Tag
     to: int
@@ -132,14 +144,15 @@ class Ready(msgspec.Struct, frozen=True, array_like=True, tag=5):
 class Change(msgspec.Struct, frozen=True, array_like=True, tag=6):
     """One write request, as part of a ``Propose`` or an ``Append``.
 
-    It has a tag because version 2 of the protocol also sent it as a message of its own.
+    ``origin`` identifies the daemon process that made the request, and ``seq`` is the request number within
+    that process. The struct has a type tag because it is a message of its own in version 2 of the protocol.
     """
 
     view: int
     origin: str
     seq: int
     floor: int
-    """The ``seq`` of the sender's oldest unanswered request."""
+    """The request number of the sender's oldest unanswered request."""
     operations: tuple[Operation, ...]
     expect: tuple[Expect, ...]
     who: str
@@ -148,7 +161,7 @@ class Change(msgspec.Struct, frozen=True, array_like=True, tag=6):
 
 
 class Ack(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """Acknowledges that the sender has everything up to the sequence number ``place`` on disk."""
+    """Acknowledges that the sender has all messages up to the sequence number ``place`` on disk."""
 
     view: int
     place: int
@@ -161,7 +174,7 @@ class Publish(msgspec.Struct, frozen=True, array_like=True, tag=8):
     key: str
     value: bytes
     ttl: float
-    """Seconds."""
+    """How long the value is kept, in seconds."""
 
 
 class Propose(msgspec.Struct, frozen=True, array_like=True, tag=9):
@@ -169,8 +182,9 @@ class Propose(msgspec.Struct, frozen=True, array_like=True, tag=9):
 
     changes: tuple[Change, ...]
     after: int = 0
-    """The ``seq`` of the last request in the sender's previous message of this view, or 0 if there is
-    none."""
+    """The last request number in the sender's previous ``Propose``, or 0 for its first ``Propose`` in this
+    view. The sequencer uses it to restore the order of the sender's messages.
+    """
 
     @property
     def view(self) -> int:
@@ -192,7 +206,7 @@ class Hold(msgspec.Struct, frozen=True, array_like=True, tag=10):
 
 
 class Held(msgspec.Struct, frozen=True, array_like=True, tag=11):
-    """Confirms that the sender has received the successful claim of ``claimant``."""
+    """Confirms to the node ``claimant`` that the sender has received and granted its claim."""
 
     view: int
     claimant: int
@@ -200,24 +214,32 @@ class Held(msgspec.Struct, frozen=True, array_like=True, tag=11):
 
 
 class AckRequest(msgspec.Struct, frozen=True, array_like=True, tag=12):
-    """Asks all members to send their ``Ack`` of ``place`` by multicast: the datagram seems lost."""
+    """Asks all members to acknowledge the sequence number ``place`` by multicast.
+
+    A member sends this when an ``Ack`` is overdue, because the datagram may have been lost.
+    """
 
     view: int
     place: int
 
 
 class Append(msgspec.Struct, frozen=True, array_like=True, tag=13):
-    """The sequencer sends this to all members: one member's requests, with their sequence number."""
+    """Carries one member's requests from the sequencer to all members, with a sequence number."""
 
     view: int
     number: int
-    """The sequence number. It starts at 1 in each view and has no gaps."""
+    """The message's sequence number, called ``place`` elsewhere. The numbers start at 1 in each view and have
+    no gaps.
+    """
     sender: int
     changes: tuple[Change, ...]
 
 
 class Resend(msgspec.Struct, frozen=True, array_like=True, tag=14):
-    """Asks the sequencer to resend everything after ``place``, the last number that the sender has."""
+    """Asks the sequencer to resend all messages after ``place``.
+
+    ``place`` is the last sequence number that the sender has applied.
+    """
 
     view: int
     place: int
@@ -240,7 +262,7 @@ Message: TypeAlias = (
 )
 
 BY_DATAGRAM = (Ack, Append, Propose)
-"""The messages that may also come as datagrams. All others come by multicast alone."""
+"""The message types that may arrive by datagram or by multicast. All other types are only multicast."""
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)

@@ -24,14 +24,14 @@ DATAGRAM_BYTES = 32 * 1024
 
 
 class Outbox:
-    """The effects of the current event in order, and the counters that number them."""
+    """Collects the effects of the current event in order, and numbers the records and timers."""
 
     def __init__(self, watched: stall.StallDetector, wire: Wire) -> None:
         """``watched`` is told of every record that goes to the disk. ``wire`` encodes the messages."""
         self.effects: list[Effect] = []
         self.status = Status(False, True, "the store is starting", frozenset())
         self.serial = 0
-        """The number of the last record."""
+        """The serial number of the last record."""
         self.timer = 0
         """The number of the last timer. The expiry of any earlier timer is ignored."""
         self._stalls = watched
@@ -63,7 +63,11 @@ class Outbox:
         who: str = "",
         node: str = "",
     ) -> None:
-        """Write one step of the history to disk. ``Record`` describes the parameters."""
+        """Write one ``Record`` to disk.
+
+        The record takes its version from ``entries``, and the changed paths from ``done``. The other
+        parameters become its fields of the same names.
+        """
         self.serial += 1
         limit = stall.SLOW_SECONDS if origins is None else stall.TRANSFER_SECONDS
         self._stalls.handed(self.serial, limit)

@@ -1,10 +1,11 @@
-"""One replica of the store, as a pure state machine.
+"""Implements one replica of the store as a pure state machine.
 
-Invariant: a request is answered with DONE only when every member of the current view has it on disk, and
-every later view's history contains it.
+Invariant: a request is answered with ``DONE`` only when every member of the current view has it on disk. The
+history of every later view also contains the request.
 
-``ViewChange`` forms a view. Then ``Replication`` carries out the changes of this view. Requests that were
-queued, or interrupted by the view change, are sent (again) in the new view.
+``ViewChange`` forms a view, and ``Replication`` then carries out the changes in that view. Requests that were
+queued during the view change are sent in the new view. So are interrupted requests that the new history
+lacks.
 """
 
 from __future__ import annotations
@@ -81,7 +82,7 @@ class Replica:
 
     @property
     def version(self) -> int:
-        """The version of the last entry."""
+        """The version of the history's last entry."""
         return self._state.entries.version
 
     @property
@@ -118,7 +119,8 @@ class Replica:
         return self._outbox.effects
 
     def _happened(self, event: Event) -> None:
-        match event:  # frequent cases first, without positional patterns: each failed case costs time
+        # Each case that is tried costs time. So the frequent cases come first, and avoid positional patterns.
+        match event:
             case DatagramReceived():
                 self._on_datagram(event.sender, event.frame)
             case DiskSynced():
@@ -171,7 +173,7 @@ class Replica:
             self._withdrawal.leave_and_rejoin(event.reason)
 
     def _timer_expired(self) -> None:
-        """Refuse requests: the store has been read-only for too long to let them wait."""
+        """Fail the waiting requests and refuse new ones, if the store is still not writable."""
         if self.status.writable:
             return
         self._view_change.name_missing()

@@ -1,8 +1,9 @@
 """Carries out changes in one writable view.
 
-1. A member sends its waiting requests to the sequencer, which sends them to all members in one order.
-2. Each member applies them in that order and writes them to disk.
-3. The caller of a request gets its answer when all members have acknowledged it.
+1. A member sends its queued requests to the sequencer.
+2. The sequencer sends the requests to all members in one order.
+3. Each member applies the requests in that order and writes them to disk.
+4. The caller gets its answer when all members have acknowledged the request.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ class Replication:
             self.sequencer.propose(flight)
 
     def _apply(self, turn: Append) -> None:
-        """Apply the changes of one member's message, which is the next in the view's order."""
+        """Apply the changes in ``turn``, which is the message with the next sequence number."""
         for change in turn.changes:
             self._apply_change(turn, change)
         if turn.sender == self._state.me:
@@ -70,5 +71,5 @@ class Replication:
             self._requests.refused(change.seq, done.text, done.errno, turn.number)
 
     def _answer(self, place: int) -> None:
-        """Answer this node's requests up to ``place``, which all members have on disk."""
+        """Answer this node's requests up to the sequence number ``place``, which all members have on disk."""
         self._state.outbox.effects += self._requests.on_disk(place)

@@ -1,9 +1,15 @@
-"""Tracks local requests from the queue to the answer. Each request is answered exactly once.
+"""Tracks this node's requests until they are answered. Each request is answered exactly once.
 
-A request is queued, sent to the sequencer, applied, and answered when it is on disk at all members. Requests
-keep their order, and each has a sequence number within its origin (one process of this daemon). The
-replicated ``Origin`` tells which of these numbers a history contains. So a request that a view change
-interrupted is sent again if, and only if, the new view's history lacks it.
+A request is first queued, then sent to the sequencer, and then applied. It is answered when all members have
+it on disk. Requests keep their order. Two numbers identify a request on its way:
+
+- The request number (``seq``) is assigned here. It counts the requests of one origin, that is, of one
+  daemon process.
+- The sequence number (``place``) is assigned by the sequencer to the message that carries the request. It
+  counts the messages of all members in one view.
+
+For each origin, the history records which request numbers it contains (``Origin``). So after a view change,
+an interrupted request is sent again only if the new history lacks it.
 """
 
 from __future__ import annotations
@@ -21,8 +27,9 @@ _FAILED = 1024
 BATCH_CHANGES = 64
 BATCH_BYTES = 192 * 1024
 FLYING_MAX = 2
-"""The maximum number of this node's messages that are in flight, that is, not yet on every member's disk.
-Later requests wait and share the next message."""
+"""The maximum number of messages that this node may have in flight. A message is in flight until every member
+has it on disk. Further requests wait, and are sent together in the next message.
+"""
 
 LOST_TEXT = (
     "the cluster changed while the change was being sent, so it may have taken effect; check this before "
@@ -38,26 +45,28 @@ class _Pending:
     seq: int
     sent: bool = False
     place: int | None = None
-    """The sequence number that must be on disk at all members before the request is answered. It is ``None``
-    until the request is applied or refused."""
+    """The sequence number of the message that carried the request, or ``None`` until the request is applied
+    or refused. The request is answered when all members have acknowledged this number.
+    """
     version: int = 0
     """The store's version after this request."""
     refusal: str = ""
-    """Why the request was refused, if it was. A refusal is only reported once the conflicting change is on
-    disk at all members."""
+    """The reason why the request was refused, or "" if it wasn't. The caller learns of a refusal only after
+    all members have the conflicting change on disk.
+    """
     errno: int = errno.EEXIST
     """The errno that the file system returns for the refusal."""
 
 
 @dataclass(slots=True)
 class Flight:
-    """A message with requests that is not yet on disk at every member."""
+    """A message in flight: it carries this node's requests, and not every member has it on disk yet."""
 
     message: Propose
     multicast: bool = False
-    """Whether it was sent by multicast, which loses nothing within a view."""
+    """Whether the message was sent by multicast. Within a view, a multicast message is never lost."""
     place: int | None = None
-    """Its sequence number in the view, once the sequencer has assigned one."""
+    """The message's sequence number, or ``None`` until the sequencer has assigned one."""
 
 
 class Requests:
@@ -70,7 +79,7 @@ class Requests:
         self._unsent: deque[int] = deque()
         self._flying: deque[Flight] = deque()
         self._after = 0
-        """The ``seq`` of the last request that was sent in this view, or 0."""
+        """The request number of the last request that was sent in this view, or 0 if none was sent."""
 
     def __len__(self) -> int:
         return len(self._pending)
@@ -112,26 +121,37 @@ class Requests:
         )
 
     def applied(self, seq: int, version: int, place: int) -> None:
-        """Note that a request was applied as ``version``, at the sequence number ``place``."""
+        """Note that the request with the request number ``seq`` was applied.
+
+        ``version`` is the store's version after the request. ``place`` is the sequence number of the message
+        that carried it.
+        """
         if seq in self._pending:
             self._pending[seq].version, self._pending[seq].place = version, place
 
     def refused(self, seq: int, text: str, number: int, place: int) -> None:
-        """Note that a request was refused at the sequence number ``place``, because of a conflict.
+        """Note that the request with the request number ``seq`` was refused because of a conflict.
 
-        ``number`` is the errno that the file system returns for the conflict.
+        ``text`` is the error message, and ``number`` is the errno that the file system returns. ``place`` is
+        the sequence number of the message that carried the request.
         """
         if (pending := self._pending.get(seq)) is not None:
             pending.place, pending.refusal, pending.errno = place, text, number
 
     def landed(self, seq: int, place: int) -> None:
-        """Note that the whole message whose last request is ``seq`` was applied at ``place``."""
+        """Note that one of this node's messages was applied, and that its sequence number is ``place``.
+
+        ``seq`` identifies the message by the last request number in it.
+        """
         for flight in self._flying:
             if flight.message.changes[-1].seq == seq:
                 flight.place = place
 
     def on_disk(self, place: int) -> list[Answer]:
-        """Returns the answers that are due once everything up to ``place`` is on disk at every member."""
+        """Finish the requests that every member has on disk; returns their answers.
+
+        ``place`` is the highest sequence number that all members have acknowledged.
+        """
         while self._flying and self._flying[0].place is not None and self._flying[0].place <= place:
             self._flying.popleft()
         answers: list[Answer] = []
@@ -149,7 +169,7 @@ class Requests:
 
     @property
     def judged_at(self) -> int | None:
-        """The highest sequence number that this node's requests wait for, or ``None``."""
+        """The highest sequence number for which this node awaits acknowledgements, or ``None``."""
         places = [flight.place for flight in self._flying if flight.place is not None]
         places += [pending.place for pending in self._pending.values() if pending.place is not None]
         return max(places, default=None)
@@ -160,7 +180,10 @@ class Requests:
         return [flight for flight in self._flying if flight.place is None]
 
     def cancel(self, request_id: int) -> list[Answer]:
-        """Fail a request whose deadline has passed. Returns its answer, unless it was already answered."""
+        """Fail a request whose deadline has passed.
+
+        Returns a list with the request's answer, or an empty list if the request was already answered.
+        """
         return [
             self._give_up(pending, "no quorum within the deadline; nothing was changed")
             for pending in list(self._pending.values())
@@ -172,10 +195,10 @@ class Requests:
         return [self._give_up(pending, reason) for pending in list(self._pending.values())]
 
     def resume(self, origin: Origin | None, version: int) -> None:
-        """Continue in a new view, which began at ``version``.
+        """Continue the pending requests in a new view, which began at the store's version ``version``.
 
-        ``origin`` tells which of this node's requests the new view's history contains. These requests are
-        answered once the view's first entry is on disk at all members. All other requests are sent again.
+        ``origin`` says which of this node's requests the new history already contains. These requests are
+        answered once all members have the view's first entry on disk. All other requests are sent again.
         """
         self._unsent.clear()
         self._flying.clear()
@@ -197,9 +220,9 @@ class Requests:
 
 
 def note_applied(origins: Mapping[str, Origin], change: Change, version: int) -> dict[str, Origin]:
-    """Returns the updated origins after ``change`` was applied as ``version``.
+    """Returns a copy of ``origins`` in which ``change`` is recorded as applied at ``version``.
 
-    If there are more than ``_ORIGINS``, the least recently used origin is dropped.
+    If the table then has more than ``_ORIGINS`` origins, the one with the lowest version is dropped.
     """
     old = origins.get(change.origin)
     failed = tuple(seq for seq in old.failed if seq >= change.floor) if old else ()
@@ -210,7 +233,7 @@ def note_applied(origins: Mapping[str, Origin], change: Change, version: int) ->
 
 
 def note_refused(origins: Mapping[str, Origin], change: Change) -> dict[str, Origin]:
-    """Returns the origins after ``change`` was refused because of a conflict."""
+    """Returns a copy of ``origins`` in which ``change`` is recorded as refused."""
     old = origins.get(change.origin, Origin(0, 0))
     failed = (*(seq for seq in old.failed if seq >= change.floor), change.seq)[-_FAILED:]
     return {**origins, change.origin: Origin(change.seq, old.version, failed)}

@@ -1,12 +1,12 @@
 """Restores the order of a view's messages, since datagrams can be late, reordered, duplicated or lost.
 
-The sequencer takes the messages of each member in the order in which that member sent them, and gives each
-the next number. Every member applies them by number. So the history of every member in this view is a prefix
-of the same sequence.
+The sequencer takes each member's messages in the order in which they were sent, and gives each message the
+next sequence number. Every member applies the messages in the order of these numbers. So a member can lag
+behind the others, but its history never differs from theirs.
 
-The memory is bounded. Each member has at most ``FLYING_MAX`` messages in flight, that is, not yet on every
-member's disk. So the sequencer only keeps the last ``FLYING_MAX`` messages of each member, and these include
-everything that another member may lack. Pure.
+The sequencer keeps messages so that it can resend them. A member may have at most ``FLYING_MAX`` messages
+that are not yet on every member's disk. So it is enough to keep the last ``FLYING_MAX`` messages of each
+member, and memory use is bounded. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -21,34 +21,35 @@ from kvorum.store.protocol.requests import FLYING_MAX
 
 @dataclass(slots=True)
 class Kept:
-    """A numbered message that some member may lack."""
+    """A numbered message that the sequencer keeps in case it has to resend it."""
 
     ordered: Append
     multicast: bool = False
-    """Whether it was sent by multicast, which loses nothing within a view."""
+    """Whether the message was sent by multicast. Within a view, a multicast message is never lost."""
 
 
 class SequenceBuffer:
-    """The order of one view, as one member knows it."""
+    """Puts the messages of one view in order, and holds back those that arrive early."""
 
     def __init__(self, members: Iterable[int]) -> None:
         members = frozenset(members)
         self.place = 0
-        """The number of the last message that this member has applied; 0 is the beginning of the view."""
+        """The sequence number of the last message that this member has applied, or 0 at first."""
         self._early: dict[int, Append] = {}
         self._numbered = 0
         self._admitted = dict.fromkeys(members, 0)
-        """Maps each member to the ``seq`` of its last request that the sequencer has numbered."""
+        """The highest request number (``seq``) that the sequencer has accepted from each member."""
         self._waiting: dict[int, dict[int, Propose]] = {member: {} for member in members}
-        """Maps each member to its messages that arrived out of order, keyed by their ``after``."""
+        """Maps each member to its messages that arrived out of order, keyed by ``Propose.after``."""
         self._kept: dict[int, deque[Kept]] = {member: deque(maxlen=FLYING_MAX) for member in members}
 
     # For the sequencer
 
     def admit(self, view: int, sender: int, message: Propose) -> Iterator[Kept]:
-        """Assign sequence numbers to a member's messages in the order in which they were sent; yields them.
+        """Accept a member's message, and yield the messages that can now get a sequence number.
 
-        A message that arrives early is held back until its predecessor arrives. Duplicates are ignored.
+        Messages are numbered in the order in which the member sent them. So a message that arrives early is
+        held back until its predecessor arrives. Duplicates are ignored.
         """
         waiting = self._waiting[sender]
         if message.after >= self._admitted[sender] and len(waiting) < FLYING_MAX:
@@ -61,7 +62,10 @@ class SequenceBuffer:
             yield kept
 
     def lacking(self, place: int) -> list[Kept]:
-        """Returns the messages after ``place`` that were only sent by datagram, in order."""
+        """Returns the messages to resend to a member whose last sequence number is ``place``, in order.
+
+        Messages that were already multicast are left out, because they can't have been lost.
+        """
         kept = [one for each in self._kept.values() for one in each]
         return sorted(
             (one for one in kept if one.ordered.number > place and not one.multicast),
@@ -71,7 +75,7 @@ class SequenceBuffer:
     # For every member
 
     def take(self, ordered: Append) -> Iterator[Append]:
-        """Yields the messages that are next in the order, now that ``ordered`` has arrived."""
+        """Buffer the message ``ordered``, and yield all buffered messages that are next in sequence."""
         if self.place < ordered.number <= self.place + FLYING_MAX * len(self._kept):
             self._early[ordered.number] = ordered
         while (turn := self._early.pop(self.place + 1, None)) is not None:

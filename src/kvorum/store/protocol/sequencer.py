@@ -1,13 +1,13 @@
-"""Gives the changes of one view the same order at every member.
+"""Puts the changes of one view in the same order on every member.
 
 The sequencer is the member with the lowest node id.
 
 1. A member sends its changes to the sequencer (``Propose``).
-2. The sequencer numbers the message and sends it to all members (``Append``).
-3. Each member applies it, and acknowledges it once it is on disk (``Ack``).
+2. The sequencer gives the message a sequence number and sends it to all members (``Append``).
+3. Each member applies the changes, and acknowledges the message once they are on disk (``Ack``).
 
-In this class, all messages go through Corosync, which loses none and delivers them to all members in one
-order. The subclass ``DatagramSequencer`` is faster, because it uses datagrams.
+The class ``Sequencer`` sends all messages through Corosync, which loses none and delivers them to all members
+in one order. The subclass ``DatagramSequencer`` is faster, because it uses datagrams.
 """
 
 from __future__ import annotations
@@ -20,7 +20,10 @@ from kvorum.store.protocol.requests import Flight, Requests
 
 
 class Sequencer:
-    """One member's part in ordering the changes of one view."""
+    """Takes part in ordering the changes of one view.
+
+    Every member has an instance, but only the member with the lowest node id assigns sequence numbers.
+    """
 
     def __init__(
         self,
@@ -40,17 +43,19 @@ class Sequencer:
         self.first = min(members)
         """The node id of the sequencer."""
         self.place = 0
-        """The number of the last message that this member has applied; 0 is the beginning of the view."""
+        """The sequence number of the last message that this member has applied, or 0 at first."""
         self._outbox = state.outbox
         self._apply = apply
         self._stored = stored
         self._on_disk = dict.fromkeys(members, -1)
-        """Maps each member to the highest sequence number that it has acknowledged to this node, or to -1
-        before its first acknowledgement in this view. The number may lag while this node is not waiting for
-        an acknowledgement."""
+        """Maps each member to the highest sequence number that it has acknowledged to this node. The value is
+        -1 until the member's first acknowledgement in this view. Members only acknowledge to nodes that are
+        waiting, so the value may be out of date while this node has no pending request.
+        """
         self._awaited: int | None = 0
-        """The sequence number that this member must acknowledge, or ``None`` if no other member waits for
-        one."""
+        """The sequence number that this member still has to acknowledge, or ``None`` if no other member is
+        waiting for an acknowledgement.
+        """
 
     def propose(self, flight: Flight) -> None:
         """Send this member's changes to the sequencer."""
@@ -83,7 +88,10 @@ class Sequencer:
         return view == self.view
 
     def _number(self, sender: int, message: Propose) -> None:
-        """Give the message the next number and send it to all members. Only the sequencer does this."""
+        """Give the message the next sequence number and send it to all members.
+
+        Only the sequencer calls this method.
+        """
         ordered = Append(self.view, self.place + 1, sender, message.changes)
         if len(self.members) > 1:
             self._outbox.send(ordered)
@@ -97,7 +105,7 @@ class Sequencer:
         self._apply(ordered)
 
     def synced(self, place: int) -> None:
-        """Acknowledge everything up to ``place``, which is on this member's disk."""
+        """Acknowledge all messages up to the sequence number ``place``, which this member has on disk."""
         self._acked(self.me, place)
         if self._awaited is not None and self._awaited <= place:
             self._awaited = None
@@ -113,7 +121,7 @@ class Sequencer:
         """Resend messages that may have been lost. Does nothing here, because Corosync loses none."""
 
     def _on_ack_request(self, member: int, place: int) -> None:
-        """Acknowledge ``place`` again by multicast. Only ``DatagramSequencer`` needs this."""
+        """Repeat an acknowledgement by multicast. Only ``DatagramSequencer`` implements this."""
 
     def _on_resend(self, member: int, place: int) -> None:
-        """Resend the messages after ``place`` by multicast. Only ``DatagramSequencer`` needs this."""
+        """Multicast the messages after sequence number ``place``. Only ``DatagramSequencer`` does this."""

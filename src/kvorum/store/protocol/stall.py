@@ -1,9 +1,11 @@
-"""Detects that this process was frozen, or that its disk is slow, from ``Clock`` events.
+"""Uses ``Clock`` events to detect that this process was frozen, or that its disk is slow.
 
-A pause matters because a frozen member may still believe that it has quorum while the others have continued
-without it. The settling time of a QDevice's vote also assumes that nodes notice the loss of that vote in
-time. So a pause of more than ``PAUSE_SECONDS`` counts as a loss of quorum. A slow disk matters because all
-members wait for it.
+A member that was frozen may still believe that it has quorum, although the others have continued without it.
+It may also notice too late that it has lost the QDevice's vote, and the vote's settling time allows only for
+a short delay (``group.qdevice_settling``). So a pause of more than ``PAUSE_SECONDS`` counts as a loss of
+quorum.
+
+A slow disk on one member delays the whole cluster, because each write waits for all members.
 """
 
 from __future__ import annotations
@@ -12,9 +14,13 @@ from collections import deque
 from dataclasses import dataclass
 
 PAUSE_SECONDS = 2.0
-"""The longest pause after which a replica remains a member, in seconds."""
+"""The longest time that the process may be frozen, in seconds. After a longer pause, the replica leaves the
+group and joins it again.
+"""
 SLOW_SECONDS = 5.0
-"""The longest time that a write may take on this node's disk before the node leaves, in seconds."""
+"""The longest time that a disk write may take, in seconds. If a write takes longer, the node leaves the
+group.
+"""
 TRANSFER_SECONDS = 30.0
 """Like ``SLOW_SECONDS``, but for the data that is fetched in a view change, which may be the whole tree."""
 
@@ -30,7 +36,8 @@ class _Handed:
 class StallDetector:
     """Tracks how long records have been waiting for the disk, and the time between ``Clock`` events.
 
-    Times are monotonic seconds. ``place`` is a sequence number of the view (``sequence_buffer``).
+    Times are in seconds of a monotonic clock. ``serial`` is the serial number of a record, and ``place`` is
+    the sequence number of a message. One message can produce several records.
     """
 
     def __init__(self) -> None:
@@ -43,13 +50,13 @@ class StallDetector:
         return not self._unsynced
 
     def handed(self, serial: int, limit: float = SLOW_SECONDS) -> None:
-        """Note that the record ``serial`` went to the disk, which may take ``limit`` seconds."""
+        """Note that the record ``serial`` was passed to the disk. It is overdue after ``limit`` seconds."""
         self._unsynced.append(_Handed(serial, self._now, limit))
 
     def completes(self, place: int) -> bool:
-        """Mark the newest record as the last one of the message ``place``.
+        """Note that all records of the message with the sequence number ``place`` were passed to the disk.
 
-        Returns whether all records are already on disk.
+        Returns whether all records are already on disk. If they are not, ``synced`` reports ``place`` later.
         """
         if self._unsynced:
             self._unsynced[-1].place = place
@@ -58,8 +65,8 @@ class StallDetector:
     def synced(self, serial: int) -> int | None:
         """Note that the records up to ``serial`` are on disk.
 
-        Returns the sequence number of the last message whose records are now all on disk, or ``None`` if
-        these records complete no message.
+        Returns the sequence number of the last message that is now completely on disk. Returns ``None`` if
+        this sync has not completed any message.
         """
         place = None
         while self._unsynced and self._unsynced[0].serial <= serial:
@@ -73,7 +80,7 @@ class StallDetector:
         return 0.0 if before is None else now - before
 
     def late(self) -> float:
-        """Returns the seconds that the oldest overdue record has waited for the disk, or 0 without one."""
+        """Returns how many seconds the oldest overdue record has waited, or 0 if no record is overdue."""
         if self._now is None:
             return 0.0
         for handed in self._unsynced:

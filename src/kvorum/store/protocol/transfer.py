@@ -1,6 +1,7 @@
-"""Sends a member the difference between its tree and the leader's, in pieces.
+"""Brings a member's tree up to date by sending it the differences from the leader's tree, in pieces.
 
-The leader sends the next piece when its last one was delivered, so a transfer never floods the group.
+The leader sends each piece only after the group has delivered the previous piece, so a transfer never floods
+the group.
 """
 
 from __future__ import annotations
@@ -18,7 +19,10 @@ PIECE_ENTRIES = 2000
 def pieces(
     tree: Tree, ours: Mapping[str, bytes], theirs: Mapping[str, bytes], tag: Tag, to: int
 ) -> Iterator[Piece]:
-    """Yields the difference between ``tree`` and a tree with the checksums ``theirs``, in pieces."""
+    """Yields the pieces that the member ``to`` needs to make its tree equal to the leader's ``tree``.
+
+    ``ours`` has the leader's checksums by path, and ``theirs`` has the member's.
+    """
     deleted = [path for path in theirs if path not in ours]
     wanted = [path for path, value in ours.items() if theirs.get(path) != value]
     for start in range(0, len(deleted), PIECE_ENTRIES):
@@ -40,7 +44,7 @@ def pieces(
 
 
 class Fetched:
-    """The pieces that have arrived. They take effect together, after the last one."""
+    """Collects the pieces of a transfer. They are applied together after the last piece has arrived."""
 
     def __init__(self) -> None:
         self._files: list[File] = []

@@ -1,17 +1,17 @@
-"""View changes: how the members of a group agree on a view, and on whether it may write.
+"""Runs view changes, in which the members agree on a new view and on whether they may write.
 
-A view change follows each change of members, and each change of votes that affects whether the partition may
-write.
+A view change starts whenever the membership changes. It also starts when a change of votes affects whether
+the partition may write.
 
 1. Every member multicasts its ``State``.
-2. When all states have arrived, each member knows whose history leads and whether this partition may write
-   (``views``).
-3. A member whose tree differs fetches the difference from the leader.
+2. When all states have arrived, each member works out which member has the newest history. That member is the
+   leader. Each member also works out whether this partition may write (see ``views``).
+3. If a member's tree differs from the leader's, the member fetches the difference.
 4. Each member writes the history and the new view to disk, and multicasts ``Ready``.
 5. When all members are ready, the view begins.
 
-All these messages go through the group's total order. So the members of a partition all take each step on
-receiving the same message.
+Corosync delivers these messages to all members in the same order. So the same message triggers each step on
+every member.
 
     ALONE ──members──▶ GATHERING ──all states──▶ SYNCING ──all ready──▶ ACTIVE or READ_ONLY
                            ▲────────────── members, votes ─────────────────┘
@@ -32,13 +32,19 @@ from kvorum.store.protocol.messages import Ballot, Tag, View
 from kvorum.store.protocol.view_change_round import ViewChangeRound
 
 REFUSE_AFTER = 2.0
-"""Seconds for which requests wait after the loss of quorum, since short interruptions end by themselves."""
+"""The seconds for which requests wait after a loss of quorum, because short interruptions end by themselves.
+After this time, requests are refused.
+"""
 REJOIN_AFTER = 10.0
-"""Seconds for which requests wait while Corosync is not running."""
+"""The seconds for which requests wait for this node to rejoin the group, for example while Corosync is not
+running. After this time, requests are refused.
+"""
 TOGETHER_EVERY = 3600.0
-"""The interval, in seconds, at which a node saves the time when the view's members were last together."""
+"""How often a node records on disk that the view's members are still connected, in seconds."""
 STATES_AFTER = 10.0
-"""Seconds that a view change may take before this node turns read-only and names the missing members."""
+"""How long a view change may take, in seconds. After this time, the node refuses requests and reports which
+members have not answered.
+"""
 
 
 class Phase(enum.Enum):
@@ -52,7 +58,7 @@ class Phase(enum.Enum):
 
 
 class ViewChange:
-    """A member's part in view changes."""
+    """Runs view changes on one member."""
 
     def __init__(
         self,
@@ -61,10 +67,13 @@ class ViewChange:
         on_begin: Callable[[frozenset[int], dict[int, bytes]], None],
         on_interrupted: Callable[[], None],
     ) -> None:
-        """``on_begin`` is called when a writable view begins.
+        """Start outside the group, in the phase ``ALONE``.
 
-        Its arguments are the members' node ids, and a mapping from node id to datagram address and key.
-        ``on_interrupted`` is called whenever a change of members or votes ends the current view or attempt.
+        ``on_begin`` is called when a writable view begins. It gets the members' node ids, and a mapping from
+        node id to datagram address and key.
+
+        ``on_interrupted`` is called when a change of members or votes ends the current view or interrupts a
+        view change.
         """
         self.phase = Phase.ALONE
         self._state = state
@@ -77,10 +86,11 @@ class ViewChange:
         self._ballot = ballot
         self._ballots: dict[int, Ballot] = {}
         self._direct = False
-        """Whether this member was in the newest view that it knows, and has had quorum without interruption
-        since."""
+        """Whether this node was a member of its newest known view, and has had quorum without interruption
+        since that view began.
+        """
         self._reach = b""
-        """This node's address and key for datagrams in the current ring."""
+        """This node's datagram address and encryption key, valid until the next membership change."""
         self._now = 0.0
         """The time of the last membership change, in Unix seconds."""
 
@@ -108,7 +118,10 @@ class ViewChange:
                 self._on_ready(sender, message)
 
     def leave_group(self, reason: str, *, changing: bool, patience: float) -> None:
-        """Continue without a group. Requests wait for ``patience`` seconds before they are refused."""
+        """End the current view or view change, because this node is no longer in the group.
+
+        Requests wait for ``patience`` seconds before they are refused.
+        """
         if self.phase is Phase.ACTIVE:
             self._state.were_together(self._state.date)
         self.phase = Phase.ALONE
@@ -123,14 +136,15 @@ class ViewChange:
     def members_changed(self, change: MembersChanged) -> None:
         ring, members = change.ring, change.members
         ids = frozenset(node for node, _ in members)
-        # Corosync reports the same change twice, for the group and for the ring, with no ballot in between.
-        # So the last known ballots are kept; each is replaced before it is used.
+        # Corosync reports each change twice, once for the group and once for the ring. No ballots arrive
+        # between the two reports, so the last known ballots are kept for the quorum check below. Each
+        # member's ``State`` replaces its ballot before the view change decides anything.
         here = {node: ballot for node, ballot in self._ballots.items() if node in ids}
         if not views.count(here).quorate:
             self._direct = False
         if self._ballot.qdevice:
             self._ballot = replace(self._ballot, settled=False)
-        if self.phase is Phase.ACTIVE:  # the view change writes it to disk
+        if self.phase is Phase.ACTIVE:  # the view change writes this time to disk
             self._state.were_together(change.now)
         self._now, self._reach = change.now, change.reach
         self._ballots = here
@@ -138,9 +152,9 @@ class ViewChange:
         self._start_round(ViewChangeRound(Tag(ring, tuple(sorted(members)), 0), ids))
 
     def write_together(self) -> None:
-        """Record on disk that the members of the writable view are together now.
+        """Record on disk that all members of the writable view are still connected at this time.
 
-        A node that later starts alone shows this time as "last seen together".
+        If this node later starts alone, its status shows the time as "last seen together".
         """
         if self.phase is not Phase.ACTIVE or len(self._round.ids) == 1:
             return
@@ -164,9 +178,9 @@ class ViewChange:
         if state.tag != self._round.tag:
             return
         if sender in self._round.states:
-            # A process that leaves and rejoins within one ring causes two view changes with the same tag, and
-            # the first of these states belongs to the earlier one. All members notice it here, before the
-            # view change can end.
+            # The sender has sent two states with the same tag. This happens when a process leaves and rejoins
+            # within one ring: the first state belongs to an earlier view change. All members see the second
+            # state before the view change can end, so they all start a new attempt.
             self._start_round(self._round.again())
             return
         self._round.states[sender] = state
@@ -177,7 +191,7 @@ class ViewChange:
     def _all_states(self) -> None:
         foreign = views.foreign(self._round.states, self._ballots)
         if foreign:
-            # These members leave by themselves. That membership change starts a view change without them.
+            # Each foreign member leaves the group by itself, which starts a new view change without it.
             if self._state.me in foreign:
                 self._outbox.effects.append(Leave(foreign[self._state.me]))
             return
@@ -193,8 +207,8 @@ class ViewChange:
         if not verdict.count.quorate:
             self._direct = False
         if verdict.newest.number > self._state.view.number:
-            # A member that meets a newer view remembers it, also after a restart. It was not in that view, so
-            # it is not ``direct``.
+            # Another member knows a newer view. This member stores that view, so that it still knows the view
+            # after a restart. It did not take part in the view, so ``_direct`` becomes false.
             known = verdict.newest
             self._state.view = View(known.number, known.members, known.time, history)
             self._direct = False
@@ -223,15 +237,19 @@ class ViewChange:
             self._in_step()
 
     def _in_step(self) -> None:
-        """Write the leader's history and the new view to disk, after the whole difference has arrived."""
+        """Take over the leader's history, and write it to disk together with the new view.
+
+        Called when this member's tree already equals the leader's, or when the last piece of the difference
+        has arrived.
+        """
         begun = self._round
         taken = self._entries.take_over(begun.lead, begun.fetched)
         begun.fetched = None
         if begun.forming is not None:
-            # Only now may this member count itself as part of the new view, since it has the leader's
-            # history. It becomes ``direct`` only when the view begins. Until then, another member may lack
-            # the view on its disk and go on alone from the previous view, to which this member did not
-            # belong.
+            # This member now has the leader's history, so it may count itself as part of the new view. But
+            # ``_direct`` is only set when the view begins. Until then, another member may not have the new
+            # view on disk. That member could continue alone from the previous view, which did not include
+            # this member.
             self._state.view, begun.forming = begun.forming, None
         who = f"fetched from {begun.lead.name}" if taken.changes else ""
         view, origins = self._state.view, self._entries.origins
@@ -301,15 +319,18 @@ class ViewChange:
             self._start_round(self._round.again())
 
     def speaks_unknown(self, member: int, version: int) -> None:
-        """Note that a member's message has a version of the protocol that this node does not speak.
+        """Note that ``member`` sent a message in a protocol version that this node does not support.
 
-        Either the message is left over from an earlier ring whose members had agreed on that version, or the
-        sender runs an incompatible version of Kvorum.
+        The sender may run an incompatible version of Kvorum. Or the message may be left over from an earlier
+        view, in which all members supported that protocol version.
         """
         self._round.unknown[member] = version
 
     def name_missing(self) -> None:
-        """Turn read-only if the view change is still running, and name the members that don't answer."""
+        """Report this node as read-only if the view change has still not finished.
+
+        The status names the members that have not answered.
+        """
         if self._outbox.status.changing:
             gathering = self.phase is Phase.GATHERING
             missing = self._round.waiting_for(self._state.view.members, states=gathering)

@@ -1,7 +1,7 @@
-"""The state of one view change: which members have sent their states, who leads, and who is ready.
+"""Tracks one view change: which members have sent their states, who the leader is, and who is ready.
 
-``view_change`` makes the decisions and ignores messages with another tag; this module only does the
-bookkeeping. Pure.
+This module only does the bookkeeping, and no I/O. The module ``view_change`` makes the decisions, and filters
+out the messages of other attempts by their ``Tag``.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from kvorum.store.protocol.messages import Ballot, Tag, View
 
 @dataclass(slots=True)
 class ViewChangeRound:
-    """One attempt of a view change among the members ``ids``. The next attempt is another object."""
+    """One attempt at a view change among the members ``ids``. Each attempt gets a new instance."""
 
     tag: Tag
     ids: frozenset[int]
@@ -26,13 +26,15 @@ class ViewChangeRound:
     verdict: views.Verdict | None = None
     """Whether this partition may write; ``None`` until all states have arrived."""
     forming: View | None = None
-    """The view that begins when all members are ready, if this partition may write."""
+    """The new view, or ``None`` if this partition may not write. It is reset to ``None`` when this member
+    stores the view.
+    """
     fetched: transfer.Fetched | None = None
     """The pieces of the leader's tree that have arrived so far; ``None`` unless this member is fetching."""
     ready_at: int | None = None
-    """The serial of the record that must be on disk before this member is ready."""
+    """The serial number of the record that must be on disk before this member sends ``Ready``."""
     unknown: dict[int, int] = field(default_factory=dict)
-    """Maps each member that sent a message in an unsupported protocol version to that version."""
+    """Maps a member's node id to the unsupported protocol version in which it sent a message."""
     _sending: dict[int, Iterator[messages.Piece]] = field(default_factory=dict)
 
     @property
@@ -52,17 +54,18 @@ class ViewChangeRound:
 
     @property
     def reach(self) -> dict[int, bytes]:
-        """Maps the node id of each member that can receive datagrams to its address and key."""
+        """Maps node ids to datagram addresses and keys. Members that can't receive datagrams are left out."""
         return {node: state.reach for node, state in self.states.items() if state.reach}
 
     def again(self) -> ViewChangeRound:
-        """Returns the next attempt of this view change, from the start."""
+        """Returns a fresh attempt with the same members and the next attempt number."""
         return ViewChangeRound(Tag(self.tag.ring, self.tag.members, self.tag.attempt + 1), self.ids)
 
     def judge(self, ballots: Mapping[int, Ballot]) -> tuple[views.Verdict, str]:
-        """Set the verdict, the leader and the new view; returns the verdict and the history's name.
+        """Decide whether this partition may write, choose the leader, and prepare the new view.
 
-        Called once all states have arrived.
+        Call this when all states have arrived. Returns the verdict and the name of the cluster's history
+        (``View.history``).
         """
         verdict = views.judge(self.states, ballots)
         self.verdict = verdict
@@ -76,25 +79,28 @@ class ViewChangeRound:
         return verdict, history
 
     def begin_fetching(self) -> None:
-        """Start collecting the pieces in which the leader's tree differs from this member's."""
+        """Start collecting the pieces that the leader sends to bring this member's tree up to date."""
         self.fetched = transfer.Fetched()
 
     def first_piece(self, entries: Entries, sender: int, index: messages.Index) -> messages.Piece:
-        """On the leader, start a transfer to a member that sent its checksums; returns the first piece."""
+        """Start a transfer to the member ``sender``; returns the first piece.
+
+        Only the leader calls this. ``index`` contains the member's checksums.
+        """
         self._sending[sender] = transfer.pieces(
             entries.tree, entries.checksums.entries, index.entries, self.tag, sender
         )
         return next(self._sending[sender])
 
     def next_piece(self, to: int) -> messages.Piece | None:
-        """On the leader, return the next piece for the member ``to``, or ``None`` if all have been sent."""
+        """Returns the leader's next piece for the member ``to``, or ``None`` if all have been sent."""
         return next(self._sending.get(to, iter(())), None)
 
     def waiting_for(self, names: Mapping[int, str], *, states: bool) -> str:
-        """Returns a message that names the members that this view change is waiting for, or "" if none.
+        """Returns a status text that names the members whose answer is missing, or "" if all have answered.
 
-        ``names`` maps node ids to names, as far as they are known. ``states`` is true while ``State``
-        messages are awaited, and false while ``Ready`` messages are.
+        If ``states`` is true, the awaited answer is ``State``. If it is false, the awaited answer is
+        ``Ready``. ``names`` maps node ids to names, as far as they are known.
         """
         there = self.states.keys() if states else self.ready
         missing = sorted(self.ids - set(there))

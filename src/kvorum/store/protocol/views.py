@@ -1,20 +1,22 @@
-"""Decides which partition may write, and whose history leads.
+"""Decides whether a partition may write, and which member is the leader of a view change.
 
-A partition P with a majority of all votes may write if one of these holds:
+Quorum alone is not enough to write. For example, in a cluster of two nodes and a QDevice, node A can continue
+alone and then die. If node B now starts alone, it gets the QDevice's vote but knows nothing of A's writes.
 
-1. P has had quorum without a break since the newest view that it knows;
-2. the votes of its members alone, without the QDevice's, are a majority of all votes;
-3. P knows a view, and has every member of the newest one.
+So a partition needs a majority of all votes, and must also meet one of these conditions:
 
-This prevents two diverging histories, because a view is on disk at every member before the first write in it
-is acknowledged. Under (1), no other partition has had a majority since that view. Under (2) and (3), P shares
-a member with any other partition that has written since. Quorum alone is not enough. With two nodes and a
-QDevice, node A can go on alone and die; then B starts alone with the QDevice's vote and knows nothing of A's
-writes.
+1. It has had quorum without interruption since its newest known view.
+2. Its members have a majority of all votes even without the QDevice.
+3. It knows at least one view, and contains every member of its newest known view.
 
-The leading history is the one whose last entry was made in the newest view. On a tie, the longest history
-leads (as in Raft, Ongaro 2014, 5.4.1). Each view begins with an empty entry, so a view's history always wins
-against histories that ended in an earlier view.
+These conditions prevent two histories from diverging. In case 1, no other partition has had a majority since
+that view. In cases 2 and 3, any other partition that has written since that view shares a member with this
+partition. The shared member knows of the newer view, because every member has a view on disk before the
+view's first write is acknowledged.
+
+The leader is the member with the newest history. Histories are compared by the view in which their last entry
+was made, and on a tie by their length (as in Raft, Ongaro 2014, 5.4.1). Each view begins with an empty entry.
+So even a view without writes makes its members' histories newer than those of all earlier views.
 """
 
 from __future__ import annotations
@@ -60,9 +62,9 @@ class Verdict:
     reason: str
     newest: View
     adoptable: bool = False
-    """Whether there is a majority, but a missing member may have newer changes.
+    """Whether the partition has a majority, but must wait because a missing member may have newer changes.
 
-    An administrator can continue without them (``pvecm adopt``).
+    An administrator can end the wait with ``pvecm adopt``.
     """
 
 
@@ -74,7 +76,7 @@ _NEVER_MET = (
 
 
 def count(ballots: Mapping[int, Ballot]) -> Count:
-    """Count the votes of a partition. The QDevice's votes count only if all members see them."""
+    """Returns the votes of a partition. The QDevice's votes count only if all members report them."""
     return Count(
         members=sum(ballot.votes for ballot in ballots.values()),
         qdevice=min((ballot.qdevice for ballot in ballots.values()), default=0),
@@ -84,18 +86,18 @@ def count(ballots: Mapping[int, Ballot]) -> Count:
 
 
 def leader(states: Mapping[int, State]) -> int:
-    """Returns the member whose history leads."""
+    """Returns the node id of the member with the newest history. On a tie, the lowest node id wins."""
     return max(states, key=lambda node: (states[node].last_view, states[node].version, -node))
 
 
 def foreign(states: Mapping[int, State], ballots: Mapping[int, Ballot]) -> dict[int, str]:
-    """Finds the members that have another cluster's configuration; maps their node ids to error messages.
+    """Returns an error message for each member that has another cluster's configuration, by node id.
 
-    The configuration whose members have the most votes is kept. On a tie, the configuration of the member
-    with the lowest node id is kept.
+    Members with the same history name form one side. The side with the most votes stays, and all other
+    members are foreign. On a tie, the side with the lowest node id stays.
 
-    A member with an empty history is ignored, because its first view never began. Its own cluster may have
-    started again with another first view, so the member would only seem to be foreign.
+    A member with an empty history is never foreign. It may have stored a history name for a first view that
+    never began. Its cluster may then have started again under another history name.
     """
     sides: dict[str, list[int]] = {}
     for node, state in sorted(states.items()):
@@ -115,7 +117,7 @@ def foreign(states: Mapping[int, State], ballots: Mapping[int, Ballot]) -> dict[
 
 
 def history(states: Mapping[int, State], newest: View) -> str:
-    """Returns the name of the history that a new view continues, or "" if there is none."""
+    """Returns the name of the history that the new view continues, or "" if no name was chosen yet."""
     lead = states[leader(states)]
     if lead.last_view:
         return lead.view.history

@@ -1,14 +1,15 @@
-"""The protocol versions that a member speaks, and the one that it uses now.
+"""Negotiates the protocol version, and encodes and decodes messages in that version.
 
-During an upgrade, a cluster has members with different package versions, and all of them write. Each member
-sends the oldest and the newest version that it speaks in its ``State``. A view uses the newest version that
-all its members have in common. So a cluster switches to a new protocol version when its last member is
-upgraded, and switches back if a member is downgraded.
+During an upgrade, the members run different versions of Kvorum, and all of them must be able to write. So
+each member's ``State`` names the oldest and the newest protocol version that it supports. A view uses the
+newest version that all its members support. A cluster therefore switches to a new protocol version when its
+last member is upgraded, and switches back if a member is downgraded.
 
-Messages that may be sent before the members have agreed on a version (``_BEFORE``) always use version 3.
+Some messages can be sent before the members have agreed on a version. They are listed in ``_BEFORE``, and
+always use version 3.
 
-To introduce a version, add its format to ``FORMATS``. Remove the oldest version once every package from which
-an upgrade is supported speaks a newer one.
+To introduce a protocol version, add its format to ``FORMATS``. Keep the oldest version as long as users may
+upgrade from a release that supports nothing newer.
 """
 
 from __future__ import annotations
@@ -29,11 +30,13 @@ class Format:
 
 
 GREETING = 3
-"""The version of the messages that members send before they have agreed on one. It never changes."""
+"""The protocol version for messages that are sent before the members have agreed on a version. This number
+must never change.
+"""
 _BEFORE = (messages.State, messages.Votes, messages.Publish)
 _GREETING_FORMAT = Format(messages.encode, messages.decode)
 FORMATS: Mapping[int, Format] = {3: _GREETING_FORMAT}
-"""The versions that this package speaks, without gaps."""
+"""Maps each supported protocol version to its format. The version numbers must be consecutive."""
 
 
 class UnknownVersion(ValueError):
@@ -73,15 +76,20 @@ class Wire:
     def decode(self, sender: int, frame: bytes) -> Message | None:
         """Returns the message if ``frame`` completes it, else ``None``.
 
-        Each frame names its version, so frames that were sent before a change of version are read, too.
-        Raises ``UnknownVersion``, and ``ValueError`` for damaged data.
+        Each frame names its protocol version, so a frame can still be decoded after the members have switched
+        to another version. Raises ``UnknownVersion`` for an unsupported version, and ``ValueError`` for
+        damaged data.
         """
         spoken = self._format_of(frame)
         data = self._assembly.add(sender, frame)
         return None if data is None else spoken.decode(data)
 
     def decode_whole(self, frame: bytes) -> Message:
-        """Returns the message in a single frame. Raises like ``decode``, and also if it is incomplete."""
+        """Returns the message in ``frame``, which must be the message's only frame.
+
+        Raises the same errors as ``decode``. Also raises ``ValueError`` if the frame contains only a part of
+        a message.
+        """
         return self._format_of(frame).decode(frames.whole(frame))
 
     def _format_of(self, frame: bytes) -> Format:

@@ -1,4 +1,4 @@
-"""Takes a member out of the group while it would delay the others, and rejoins afterwards.
+"""Takes this member out of the group while it would delay the others, and rejoins the group afterwards.
 
 A member withdraws when its process was frozen, or when its disk is slow or refuses writes. It also leaves and
 rejoins when its datagram address changes, because members exchange addresses only at a membership change.
@@ -38,19 +38,19 @@ class Withdrawal:
             self._view_change.write_together()
 
     def leave(self, reason: str, *, patience: float = REFUSE_AFTER, changing: bool = False) -> None:
-        """Leave the group until the disk has written everything."""
+        """Leave the group until all pending records are on disk."""
         self._view_change.leave_group(reason, changing=changing, patience=patience)
         if not self.withdrawn:
             self.withdrawn = True
             self._state.outbox.effects.append(Withdraw(reason))
 
     def leave_and_rejoin(self, reason: str) -> None:
-        """Leave the group, and rejoin it as soon as the disk has written everything."""
+        """Leave the group, and rejoin it as soon as all pending records are on disk."""
         self.leave(reason, patience=REJOIN_AFTER, changing=True)
         self.rejoin()
 
     def rejoin(self) -> None:
-        """Rejoin the group if the disk has written everything."""
+        """Rejoin the group if this member has withdrawn and all pending records are on disk."""
         if self.withdrawn and self._state.stalls.synced_all:
             self.withdrawn = False
             self._state.outbox.effects.append(Rejoin())
