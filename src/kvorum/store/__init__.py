@@ -1,4 +1,4 @@
-"""The replicated configuration store, and its file system at /etc/pve."""
+"""Provides the replicated configuration store, and its file system at /etc/pve."""
 
 from kvorum.store.api import (
     VALUE_BYTES,

@@ -1,10 +1,10 @@
-"""The interface of the configuration store for every other package.
+"""Defines the interface through which all other packages use the configuration store.
 
-Paths are relative to /etc/pve, with ``/`` between parts and none at the ends, such as
-``nodes/n1/qemu-server/100.conf``.
+Paths are relative to /etc/pve and have no leading or trailing slash, as in ``nodes/n1/qemu-server/100.conf``.
 
-Reads come from a mirror in this process's memory. So they are synchronous and consistent, and cost no I/O.
-When ``transact`` returns, the caller's mirror already contains the change.
+Each process keeps a copy of the store in its memory, called the mirror. Reads come from the mirror, so they
+are synchronous and consistent, and cost no I/O. When ``transact`` returns, the caller's mirror already
+contains the change.
 """
 
 from __future__ import annotations
@@ -42,9 +42,11 @@ class File(msgspec.Struct, frozen=True):
     def text(self) -> str:
         """The content as text. ``Write.of`` converts it back to the same bytes, even if they are not UTF-8.
 
-        It may contain surrogates and begin with a byte-order mark (``core.plain_text``). The exception is
-        corosync.conf, which daemons compare with Corosync's own copy. There, bytes that are not valid UTF-8
-        are replaced, and the mark is removed, since Corosync does not skip it.
+        The text may begin with a byte-order mark, and invalid UTF-8 bytes appear in it as surrogates (see
+        ``core.plain_text``).
+
+        corosync.conf is an exception, because daemons compare it with Corosync's own copy. In this file,
+        invalid bytes become U+FFFD. A byte-order mark is removed, because Corosync would not skip it.
         """
         if self.path == "corosync.conf":
             return self.data.decode("utf-8", "replace").removeprefix(plain_text.BYTE_ORDER_MARK)
@@ -52,7 +54,9 @@ class File(msgspec.Struct, frozen=True):
 
     @property
     def digest(self) -> str:
-        """The SHA-1 of the content in hex: the API's ``digest``. It is an optimistic lock, not a secret."""
+        """The SHA-1 of the content in hex. The API calls it ``digest`` and uses it for optimistic locking,
+        not for security.
+        """
         return hashlib.sha1(self.data, usedforsecurity=False).hexdigest()
 
 
@@ -64,7 +68,9 @@ class Write(msgspec.Struct, frozen=True, tag="write"):
 
     @classmethod
     def of(cls, path: str, text: str) -> Write:
-        """Returns a ``Write`` for a text, and restores any invalid UTF-8 bytes that ``File.text`` read."""
+        """Returns a ``Write`` that stores ``text``. If the text came from ``File.text``, any invalid UTF-8
+        bytes of the original file are preserved.
+        """
         return cls(path, plain_text.encode(text))
 
 
@@ -98,10 +104,12 @@ Operation: TypeAlias = Write | Delete | Rename | MakeDirectory | Touch
 
 
 class Expect(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A precondition: the path has this version, or does not exist (``None``).
+    """A precondition of a transaction: the file must have this version. If ``version`` is ``None``, the path
+    must not exist.
 
-    A precondition made by ``of`` also checks the content. The version alone is not enough: a change that was
-    read but never acknowledged can be lost in a partition, and another change can then get its version.
+    ``Expect.of`` also checks the content, because two different changes can have the same version. A client
+    may read a change before it is acknowledged. If the cluster then splits, that change can be lost, and a
+    later change gets its version number.
     """
 
     path: str
@@ -116,9 +124,9 @@ class Expect(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @classmethod
     def as_read(cls, path: str, file: File | None) -> Expect:
-        """Returns the precondition that ``path`` is as it was when read.
+        """Returns the precondition that ``path`` has not changed since the caller read it.
 
-        ``file`` is the result of that read: ``None`` if the file did not exist.
+        ``file`` is the result of that read, or ``None`` if the file did not exist.
         """
         return cls(path, None) if file is None else cls.of(file)
 
@@ -155,13 +163,14 @@ class Membership(msgspec.Struct, frozen=True):
     """A message that explains why the store is read-only; empty when quorate."""
     config_version: int = 0
     adoptable: bool = False
-    """Whether ``Store.adopt`` would make the store writable: this partition has a majority, but a missing
-    node may have newer changes."""
+    """Whether ``Store.adopt`` would make the store writable. This is the case when this partition has a
+    majority, but is read-only because a missing node may have newer changes.
+    """
     settled: bool = False
-    """Whether the online members have agreed on their state.
+    """Whether the online members have quorum and have finished comparing their copies of the store.
 
-    If the members need the QDevice's vote for quorum, this also means that no other partition can still count
-    that vote.
+    The members may depend on the QDevice's vote for their quorum. In that case, this flag also means that no
+    other partition can still count the QDevice's vote.
     """
 
     @property
@@ -227,14 +236,17 @@ class Store(ABC):
         Waits until every member of the quorate partition has the change on disk, and returns the store's new
         version. ``who`` is recorded in the history as the author. ``timeout`` is in seconds.
 
-        Raises ``NoQuorum`` or ``Conflict`` if nothing was changed (a precondition failed, a VM id exists
-        elsewhere, a path is missing or taken), and ``OutcomeUnknown`` if the change may have been applied.
-        A change that is too large to send raises a plain ``KvorumError``, and changes nothing.
+        Raises ``OutcomeUnknown`` if the change may or may not have been applied. After any of the following
+        errors, nothing was changed:
+
+        - ``NoQuorum``: the store is read-only or does not answer.
+        - ``Conflict``: a precondition failed, a VM id is already in use, or a path is missing or taken.
+        - A plain ``KvorumError``: the change is too large to send.
         """
 
     @abstractmethod
     def watch(self, prefix: str = "") -> AsyncIterator[Change]:
-        """Yields every later change below ``prefix`` once, in order."""
+        """Yields each future change whose path starts with ``prefix``, once and in order."""
 
     @abstractmethod
     def watch_membership(self) -> AsyncIterator[Membership]:
@@ -249,7 +261,10 @@ class Store(ABC):
 
     @abstractmethod
     def published(self, key: str) -> Mapping[str, bytes]:
-        """Returns the values that nodes have published under ``key``, by node name, without expired ones."""
+        """Returns a mapping from each node's name to the value that it has published under ``key``.
+
+        Expired values are left out.
+        """
 
     @abstractmethod
     async def history(self, path: str, most: int = 100) -> tuple[Revision, ...]:
@@ -278,12 +293,17 @@ class Store(ABC):
         """Acquire or renew the lease ``name`` for ``seconds`` (at most 60) from now.
 
         Returns the time at which the lease ends, in seconds of CLOCK_BOOTTIME. Check that clock before each
-        step that needs the lease, and renew the lease after a third of its duration. ``owner`` identifies the
-        holder: it must be unique in the cluster, and new for each start of the holder. A lease has at most
-        one owner at a time (see ``protocol.leases``).
+        step that needs the lease, and renew the lease after a third of its duration.
 
-        Raises ``Conflict`` (another owner has the lease, or may have it), ``NoQuorum`` (nothing happened),
-        ``OutcomeUnknown`` (it may have been granted; act as if it was not) or ``ParameterError``.
+        ``owner`` identifies the caller. It must be unique in the cluster, and a program must choose a new one
+        each time it starts. A lease has at most one owner at a time (see ``protocol.leases``).
+
+        Raises:
+
+        - ``Conflict`` if another owner has the lease, or may have it.
+        - ``NoQuorum`` if the store is read-only or does not answer. The request had no effect.
+        - ``OutcomeUnknown`` if the lease may have been granted. Act as if it was refused.
+        - ``ParameterError`` if an argument is invalid.
         """
 
     @abstractmethod

@@ -1,8 +1,10 @@
-"""The cluster log: logins, and the start and end of tasks. Each node publishes its newest entries in memory.
+"""Keeps the cluster log, which records logins and the start and end of tasks.
 
-The entries have the format of ``/etc/pve/.clusterlog`` and ``GET /cluster/log``. When a daemon stops, it
-saves its entries to a file of the same format (``keep``), and reads them back at its next start. The file is
-needed because an upgrade also restarts pve-cluster, which loses all published values.
+Each node publishes its newest entries to the other nodes, which keep them in memory. The entries have the
+format of ``/etc/pve/.clusterlog`` and ``GET /cluster/log``.
+
+When a daemon stops, it saves its entries to a file of the same format (``keep``), and reads them back at its
+next start. The file is needed because an upgrade also restarts pve-cluster, which loses all published values.
 """
 
 from __future__ import annotations
@@ -64,7 +66,10 @@ class ClusterLog:
     def __init__(
         self, store: Store, tag: str, clock: Callable[[], float] = time.time, kept: Path | None = None
     ) -> None:
-        """``kept`` is the file in which the previous daemon saved its entries."""
+        """Load this node's earlier entries from the store and from a file.
+
+        ``kept`` is the path of that file. ``keep`` writes it when the daemon stops.
+        """
         self._store = store
         self._tag = tag
         self._clock = clock
@@ -84,7 +89,7 @@ class ClusterLog:
         self._changed.set()
 
     def keep(self) -> None:
-        """Save the entries for the next daemon. Blocks on the disk."""
+        """Save the entries to a file, so that they survive a restart of the daemon. Blocks on the disk."""
         if self._kept is None:
             return
         try:
@@ -102,7 +107,10 @@ class ClusterLog:
         return [entry for entry in found.get("data", []) if entry.node == self._store.node]
 
     async def run(self) -> None:
-        """Publish the entries until cancelled. If the store is not available, try again in the next round."""
+        """Publish this node's log whenever it changes, and every ``REPEAT_S`` seconds, until cancelled.
+
+        If the store is not available, the error is logged and the loop continues.
+        """
         while True:
             self._changed.clear()
             try:
@@ -128,7 +136,10 @@ def log_entries(store: Store, most: int) -> list[Entry]:
 
 
 def merged(published: Mapping[str, bytes], most: int = MOST) -> list[Entry]:
-    """Merges the logs in ``published`` (node name to value); returns the newest entries, newest first."""
+    """Returns the newest entries of all logs, newest first.
+
+    ``published`` maps each node's name to the log that it has published.
+    """
     entries = [entry for node, value in published.items() for entry in _decoded(node, value)]
     return sorted(entries, key=lambda entry: (entry.time, entry.uid, entry.node), reverse=True)[:most]
 

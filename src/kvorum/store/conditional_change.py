@@ -1,4 +1,4 @@
-"""Read-modify-write on the store, retried after a conflict."""
+"""Performs a read-modify-write on the store, and retries it after a conflict."""
 
 from __future__ import annotations
 

@@ -48,10 +48,12 @@ async def running_store(
 ) -> AsyncIterator[ReplicaDriver]:
     """Run the store while the context is open: the replica, the socket and, with ``fuse``, the file system.
 
-    If ``corosync`` is true, the store joins the cluster and reads its node id from corosync.conf. ``inside``
-    returns a context manager that is entered while connecting to Corosync; tests use it to enter a network
-    namespace. Raises ``KvorumError`` if another store uses the database, or if corosync.conf does not list
-    this node.
+    If ``corosync`` is true, the store joins the cluster and reads its node id from corosync.conf.
+
+    ``inside`` is for tests, which use it to connect to Corosync from within a network namespace. It returns a
+    context manager, and the store connects inside that context.
+
+    Raises ``KvorumError`` if another store uses the database, or if corosync.conf does not list this node.
     """
     config = paths.corosync / "corosync.conf" if corosync else None
     async with AsyncExitStack() as stack:
@@ -96,7 +98,7 @@ async def running_store(
 
 
 async def run_store(paths: Paths, *, node: str, fuse: bool, corosync: bool) -> None:
-    """Run the store until cancelled. Then leave the group, unmount and close, in this order."""
+    """Run the store until cancelled. Then unmount it, leave Corosync's group, and close the database."""
     async with running_store(paths, node=node, fuse=fuse, corosync=corosync):
         await asyncio.get_running_loop().create_future()
 
@@ -117,9 +119,10 @@ async def _prepare(driver: ReplicaDriver) -> None:
 
 @contextlib.contextmanager
 def _interrupted_by_end_of(task: asyncio.Task[None]) -> Iterator[None]:
-    """Cancel the current task if ``task`` ends within the block. ``_end`` then raises the task's error.
+    """Cancel the current task if ``task`` ends while the context is open.
 
-    Without its replica, the store would keep reporting its last status to its clients.
+    ``task`` runs the replica. If it dies, the whole store must stop, or it would keep reporting an outdated
+    status to its clients. ``_end`` raises the error of ``task`` during the clean-up.
     """
     owner = asyncio.current_task()
     assert owner is not None
@@ -141,7 +144,10 @@ async def _end(task: asyncio.Task[None]) -> None:
 
 
 def _lock(database: Path) -> int:
-    """Lock the database: two stores on one node would both act as that node."""
+    """Lock the database and return the lock's file descriptor.
+
+    The lock prevents a second store on this node, which would act under the same node name.
+    """
     database.parent.mkdir(parents=True, exist_ok=True)
     path = database.with_name(database.name + ".lock")
     try:
@@ -149,7 +155,7 @@ def _lock(database: Path) -> int:
     except OSError as error:
         if error.errno not in PASSING:
             raise KvorumError(f"can't open '{path}': {error.strerror}") from error
-        # The first start creates the lock file. If it is missing, lock its folder instead.
+        # The disk is full or read-only. If the lock file does not exist yet, lock its folder instead.
         descriptor = os.open(path if path.exists() else path.parent, os.O_RDONLY | os.O_CLOEXEC)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -229,7 +235,8 @@ def main() -> None:
     parser.add_argument("--no-fuse", action="store_true", help="don't mount /etc/pve")
     options = parser.parse_args()
     log_to_stderr()
-    # With the default of 5 ms, a busy event loop keeps the database thread waiting, and vice versa.
+    # Switch threads more often than the default of 5 ms. Otherwise the event loop and the database thread
+    # keep each other waiting for the GIL.
     sys.setswitchinterval(0.0005)
     paths = Paths.under(options.root) if options.root else Paths.system()
     try:

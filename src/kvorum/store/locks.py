@@ -1,10 +1,12 @@
-"""Lock directories under priv/lock. Creating one takes the lock, removing it releases the lock.
+"""Tracks when the cluster-wide locks expire. A lock is a directory under priv/lock.
 
-A lock that was not renewed for ``LOCK_SECONDS`` has expired, and anyone may break it. Renewals are published
-in memory only, in the group's total order, so a held lock causes no writes to disk. Each node measures a
-lock's age on its own clock, starting when it learns of the lock or its renewal. After a restart, or after
-it was read-only or out of the group, the node starts counting from zero again.
-So no node breaks a lock early.
+A program takes a lock by creating the directory, and releases the lock by removing it. A lock expires if it
+is not renewed for ``LOCK_SECONDS``, and anyone may then break it. Renewals reach all nodes in the same order
+and are kept in memory only, so holding a lock causes no writes to disk.
+
+Each node measures a lock's age on its own clock, from the moment when it learns of the lock or its renewal. A
+node can miss renewals while it is stopped, read-only or out of the group. Afterwards it resets the age of all
+locks to zero, so it never breaks a lock early.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ def is_lock(path: str) -> bool:
 @dataclass(slots=True)
 class _Held:
     until: float
-    """The loop's time at which the lock expires."""
+    """When the lock expires, by the event loop's clock."""
     holder: str = ""
     """The node that took or last renewed the lock; empty if unknown, for example after this node has
     restarted."""
@@ -49,7 +51,7 @@ class Locks:
             if driver.tree.is_directory(f"{_PARENT}/{name}")
         }
         self._away = not driver.status.writable
-        """True while this node is read-only or out of the group. It can then miss changes of locks."""
+        """Whether this node is read-only or out of the group, and may therefore miss changes to locks."""
         self.close = driver.listen(self._heard)
 
     def expired(self, path: str) -> bool:
@@ -74,16 +76,18 @@ class Locks:
             case Published(node, key, _, ttl) if key.startswith(_KEY):
                 path = key.removeprefix(_KEY)
                 until = self._loop.time() + ttl
-                # Nodes repeat their values for a new member, even the renewal of a lock that they released.
+                # When a member joins, each node publishes its values again. These may include the old renewal
+                # of a lock that the node has since released, so ignore a renewal that would expire earlier.
                 if path in self._held and until >= self._held[path].until:
                     self._held[path] = _Held(until, node)
             case StatusChanged(status):
                 self._status_changed(status)
 
     def _status_changed(self, status: Status) -> None:
-        """Restart the time of all locks when this node is back.
+        """Reset the age of all locks when this node becomes writable again.
 
-        A lock that was released and taken again in the meantime looks unchanged.
+        While the node was read-only or out of the group, a lock may have been released and taken again. The
+        lock's directory would look the same, so the node can't tell how old the lock is.
         """
         if not status.writable:
             self._away = self._away or not status.changing or not status.members
@@ -92,7 +96,7 @@ class Locks:
             self._held = {path: self._new_hold(held.holder) for path, held in self._held.items()}
 
     def _changed(self, changes: Sequence[Change], node: str) -> None:
-        """Apply changes of lock directories.
+        """Update the table of locks after ``node`` has created, removed or renamed lock directories.
 
         The node that created a lock is its holder. After a rename, the holder is unknown.
         """

@@ -1,4 +1,4 @@
-"""A store within one process, without disk, socket or cluster, for the unit tests of other packages."""
+"""Provides an in-process store without disk, socket or cluster, for the unit tests of other packages."""
 
 from __future__ import annotations
 

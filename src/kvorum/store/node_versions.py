@@ -1,4 +1,6 @@
-"""Reads each node's version and features, and saves them in the store for when the node is offline."""
+"""Reads each node's version and features. Saves them in the store, so that they are still known while the
+node is offline.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +30,11 @@ REPORT_S = 10.0
 
 
 def node_versions(store: Store) -> NodeVersions:
-    """Returns each node's published version and features, falling back to its saved version.json."""
+    """Returns the version and features of every node.
+
+    Online nodes publish these values. For a node that is offline or has published nothing, they are read from
+    the node's version.json in the store.
+    """
     published = _published(store)
     return NodeVersions(
         tuple(
@@ -52,8 +58,9 @@ async def need_feature(store: Store, feature: Feature) -> None:
 
 
 async def keep_notes(store: Store) -> None:
-    """Update the version.json of each online node, if this node is responsible for that (``keeper``).
+    """Update the version.json of each online node.
 
+    Only one node in the cluster does this, chosen by ``keeper``. On the other nodes, the call does nothing.
     Raises like ``Store.transact``, except that a conflict is ignored.
     """
     membership, published = store.membership, _published(store)
@@ -63,7 +70,8 @@ async def keep_notes(store: Store) -> None:
     if configuration is None:
         return
     operations: list[Operation] = []
-    expect = [Expect.of(configuration)]  # a node that leaves in the meantime must not get its folder back
+    # If a node is removed from the cluster in the meantime, the write must not create its folder again.
+    expect = [Expect.of(configuration)]
     for node, told in published.items():
         path = note_path(node)
         file = store.read(path)
@@ -74,13 +82,13 @@ async def keep_notes(store: Store) -> None:
         try:
             await store.transact(operations, expect, who="root@pam")
         except Conflict:
-            return  # another node was first; the rest is written next time
+            return  # someone else changed a file first; the next call writes what is still missing
 
 
 def _published(store: Store) -> dict[str, Advertised]:
     """Returns a mapping from each online node's name to its published version and features.
 
-    This node's entry comes from the running code instead.
+    For this node, the values are taken from the running program, whatever the node has published.
     """
     records = store.published(RECORD)
     told = {

@@ -1,4 +1,4 @@
-"""The values that nodes have published. They are kept in memory only, until they expire."""
+"""Keeps the values that nodes have published. They stay in memory only, until they expire."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from dataclasses import dataclass
 class _Value:
     value: bytes
     until: float
-    """The loop's time at which the value expires."""
+    """When the value expires, by the event loop's clock."""
     version: int
 
 
@@ -34,7 +34,10 @@ class PublishedValues:
         return {name: (kept.value, kept.until - now) for name, kept in self._values.items()}
 
     def version(self, node: str, key: str) -> int:
-        """Returns how often a value was published, as far as this node knows; 0 if it does not exist."""
+        """Returns how many times ``node`` has published ``key``, or 0 if there is no such value.
+
+        Only the values that reached this node are counted.
+        """
         kept = self._values.get((node, key))
         return kept.version if kept else 0
 

@@ -1,7 +1,8 @@
-"""A marker for a node that is being renamed.
+"""Lets the store find this node in corosync.conf after an interrupted rename of the node.
 
-If a power failure interrupts the rename, the host name may differ from the node's name in corosync.conf. A
-marker beside the database lists both names, and the store uses the one that is in corosync.conf.
+If a power failure interrupts the rename, the host name may differ from the node's name in corosync.conf. So
+the rename writes the old and the new name to a marker file beside the database. The store uses whichever of
+the two names is in corosync.conf.
 """
 
 from __future__ import annotations
@@ -13,14 +14,16 @@ RENAMING = "renaming-node"
 
 
 def naming_text(old: str, new: str) -> str:
-    """Returns the marker's text."""
+    """Returns the content of the marker file for a rename from ``old`` to ``new``."""
     return f"{old} {new}\n"
 
 
 def listed_name(node: str, listed: Collection[str], marker: Path) -> str:
-    """Returns the name under which corosync.conf lists this node; ``listed`` contains all names there.
+    """Returns the name under which corosync.conf lists this node.
 
-    The result is ``node``, unless only the node's other name from the marker file is listed.
+    ``node`` is the host name, and ``listed`` contains all node names in corosync.conf. The result is normally
+    ``node``. During a rename, the marker file contains ``node`` and a second name. If corosync.conf lists
+    only that second name, it is returned instead.
     """
     if node in listed:
         return node

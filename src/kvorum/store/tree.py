@@ -1,7 +1,7 @@
-"""The configuration as a tree in memory: files, directories, and the rules for every change.
+"""Holds the configuration in memory as a tree of files and directories, and checks every change to it.
 
-Pure. ``apply`` either applies all operations and returns what changed, or raises and changes nothing. Each
-replica applies the same operations in the same order, so all have the same tree.
+This module does no I/O. ``apply`` either applies all operations and returns what changed, or raises and
+changes nothing. Each replica applies the same operations in the same order, so all have the same tree.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class Tree:
 
     @property
     def files_by_path(self) -> Mapping[str, File]:
-        """All files by path. The mapping follows later changes. Do not change it."""
+        """A live mapping from each path to its file. Callers must not change it."""
         return self._files
 
     def is_directory(self, path: str) -> bool:
@@ -89,10 +89,10 @@ class Tree:
     def apply(
         self, operations: Sequence[Operation], expect: Sequence[Expect], version: int, mtime: float
     ) -> tuple[tuple[Change, ...], tuple[File | None, ...]]:
-        """Apply all operations as one change; returns the changes, and the previous file at each path.
+        """Apply all operations atomically. Returns the changes, and the previous file at each changed path.
 
-        Raises ``Conflict`` and changes nothing if one of them fails. A failed precondition raises a plain
-        ``Conflict``, and a failed operation a ``TreeConflict``.
+        Raises a plain ``Conflict`` if a precondition fails, and ``TreeConflict`` if an operation fails. In
+        both cases, the tree is unchanged.
         """
         for precondition in expect:
             self._check(precondition)
@@ -114,7 +114,7 @@ class Tree:
         return Change(version, path, self._files.get(path), path in self._directories)
 
     def patch(self, deleted: Iterable[str], directories: Iterable[str], files: Iterable[File]) -> None:
-        """Adopt entries of another replica (or of the disk) without checking them.
+        """Apply changes that come from another replica or from the disk, without checking them.
 
         ``deleted`` lists the removed paths, in any order. Missing parents of new entries are created. A new
         directory replaces a file at its path, and a new file replaces an empty directory.
@@ -271,7 +271,7 @@ class Tree:
 
     def _set_file(self, path: str, file: File | None) -> None:
         old = self._files.pop(path, None)
-        if old is not None and file is not None:  # the indexes already have it
+        if old is not None and file is not None:  # the path is already in the indexes
             self._files[path] = file
             self._bytes += len(file.data) - len(old.data)
             return

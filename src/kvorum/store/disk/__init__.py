@@ -1,1 +1,1 @@
-"""The store on disk: the journal, and the SQLite database behind it."""
+"""Keeps the store on disk. Each change goes to a journal first, and to an SQLite database later."""

@@ -26,14 +26,17 @@ PAUSE_SECONDS = 0.2
 """How long to wait for more records before waking the thread, in seconds. Records are batched because waking
 the thread costs more than storing a record."""
 BATCH = 256
-"""The number of gathered records at which the thread is woken without further waiting."""
+"""The batch size. When this many records are waiting, the thread is woken at once."""
 REST_SECONDS = 2.0
-"""The delay between a batch and returning free memory to the kernel, in seconds. Large records leave unused
-pages behind."""
+"""Seconds to wait after a batch before free memory is returned to the kernel. This is needed because large
+records leave unused pages on the heap.
+"""
 RETRY_SECONDS = 1.0
 _LOCKED = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED)
 _UNKNOWN_AFTER = (sqlite3.SQLITE_IOERR_FSYNC, sqlite3.SQLITE_IOERR_DIR_FSYNC)
-"""The errors that are not retried: after a failed sync, it is unknown which data the kernel has dropped."""
+"""SQLite's error codes for a failed sync. Such a commit is not retried, because the kernel may have dropped
+any of the unwritten data.
+"""
 
 Settled: TypeAlias = concurrent.futures.Future[None]
 Batch: TypeAlias = list[Entry]
@@ -48,7 +51,7 @@ class _Rest:
 
 
 class Checkpointer:
-    """The queue of records for the database. The callbacks run in the event loop."""
+    """Queues records, and commits them to the database in a thread. The callbacks run in the event loop."""
 
     def __init__(
         self,
@@ -59,8 +62,11 @@ class Checkpointer:
     ) -> None:
         """Open the database and start the thread.
 
-        - ``taken(sequence, serial)`` reports the last record that the database has on disk. It is first
-          called at the start, with the serial 0, after the records of the previous journal were moved.
+        The thread first commits any records that the store's previous run left in the journal. It reports
+        through three callbacks:
+
+        - ``taken(sequence, serial)`` follows each commit, and identifies the last record that the database
+          has on disk. After the first commit, ``serial`` is 0.
         - ``failed(message)`` reports that the thread has stopped with an error.
         - ``refused(message)`` reports that the disk temporarily refuses writes.
         """
@@ -71,7 +77,7 @@ class Checkpointer:
         self._allocated = False
         self._gathered: Batch = []
         self._gathered_at = 0.0
-        """The loop's time when the last record came."""
+        """When the last record arrived, by the event loop's clock."""
         self._waiting = False
         self._rest: asyncio.TimerHandle | None = None
         self._queue: queue.SimpleQueue[Batch | Settled | _Close | _Rest] = queue.SimpleQueue()
@@ -80,10 +86,10 @@ class Checkpointer:
         self._thread.start()
 
     def _open(self) -> tuple[Database | None, int, int]:
-        """Returns the database, the new journal's generation (``life``), and the last valid sequence.
+        """Open the database. Returns (database, new journal generation, last sequence number).
 
-        The database is ``None`` while its disk refuses writes. The other two values are then read from a
-        temporary copy of the database.
+        The database is ``None`` if it can't be opened because its disk is full or read-only. The two numbers
+        are then read from a temporary copy of the database.
         """
         try:
             database = Database(self._path)
@@ -126,14 +132,17 @@ class Checkpointer:
                 self._rest = self._loop.call_later(REST_SECONDS, self._rests)
 
     def settle(self) -> Settled:
-        """Returns a future that is done when the database has everything that was queued before."""
+        """Returns a future that completes when all records queued so far are in the database."""
         settled = Settled()
         self._hand_over()
         self._queue.put(settled)
         return settled
 
     def close(self) -> None:
-        """Store what is queued, then stop. Records that the disk refuses now stay in the journal."""
+        """Ask the thread to commit the queued records and then stop.
+
+        If the disk refuses the commit, the thread does not retry, and the records stay in the journal.
+        """
         self._closing.set()
         self._hand_over()
         if self._rest is not None:
@@ -156,7 +165,7 @@ class Checkpointer:
                 self._database.close()
 
     def _batch(self) -> bool:
-        """Store what is queued; returns ``False`` when the thread has to stop."""
+        """Wait for the next batch of records and commit it. Returns ``False`` when the thread has to stop."""
         entries: Batch = []
         settled: list[Settled] = []
         closing = False
@@ -178,11 +187,16 @@ class Checkpointer:
         return done and not closing
 
     def _commit(self, entries: Batch | None) -> bool:
-        """Commit the entries, retrying until it succeeds; returns ``False`` if the store is closed first.
+        """Write the entries to the database in one transaction. Returns whether they were written.
 
-        If ``entries`` is ``None``, commit the records of the previous journal that the database lacks.
+        If the disk is full or read-only, or the database is locked, the write is retried every second.
+        Closing the store ends the retries, and the result is then ``False``. Other errors are raised.
+
+        At startup, the journal may still hold records that never reached the database. Pass ``None`` as
+        ``entries`` to write those records.
         """
-        # Each run counts its serials from 1, so those of the previous journal must not be reported.
+        # Serials restart at 1 in each run of the store. So report 0 for records left by the previous run,
+        # whose serials would be mistaken for new ones.
         serial = entries[-1][1].serial if entries else 0
         told = False
         while True:
@@ -207,7 +221,10 @@ class Checkpointer:
                 return True
 
     def _allocate(self) -> None:
-        """Allocate the journal. Without it, every record goes to the database."""
+        """Allocate the journal file if necessary.
+
+        Until this succeeds, records go straight to the database.
+        """
         if not self._allocated:
             try:
                 allocate(journal_path(self._path))
@@ -216,7 +233,10 @@ class Checkpointer:
                 log.warning("not enough space for a journal next to '%s': %s", self._path, error)
 
     def _sentence(self, error: OSError | sqlite3.OperationalError) -> str:
-        """Returns an error message if an administrator can fix the error without a restart, else ""."""
+        """Returns a message for the administrator if the error is temporary, or "" if it is fatal.
+
+        A temporary error, such as a full disk, can be fixed without restarting the store.
+        """
         if isinstance(error, sqlite3.OperationalError):
             if error.sqlite_errorcode & 0xFF in _LOCKED:
                 return f"another program keeps the store's database '{self._path}' locked"

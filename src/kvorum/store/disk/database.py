@@ -1,8 +1,9 @@
-"""The store's database: tree, history and newest view in one SQLite file, with a journal in front of it.
+"""Reads and writes the store's SQLite database.
 
-A record is durable as soon as the journal has it. The database stores records later, in batches, and
-remembers the sequence number of the last one. ``load`` reads the database and replays the journal on top of
-it. A damaged database is renamed, not repaired.
+The database holds the files and directories, their history, and the newest view (the set of nodes that may
+write). Each change arrives as a record, which is written to a journal file first and is durable from then on.
+The database stores records later, in batches, and remembers the sequence number of the last one. ``load``
+reads the database and replays the journal on top of it. A damaged database is renamed, not repaired.
 
 The format may only be extended with new tables and keys. The meaning of existing ones never changes.
 """
@@ -54,7 +55,10 @@ _decoder: msgspec.msgpack.Decoder[Record] = msgspec.msgpack.Decoder(Record)
 
 
 def encode(record: Record) -> bytes:
-    """Encodes a record for the journal. Omits the files' previous contents, which the database has."""
+    """Returns a record as bytes for the journal.
+
+    The files' previous contents are left out, because they can be read from the database.
+    """
     return _encoder.encode(replace(record, before=()) if record.before else record)
 
 
@@ -66,8 +70,9 @@ def journal_path(path: Path) -> Path:
 def load(path: Path) -> Stored:
     """Read everything from the database, creating it if it does not exist.
 
-    A damaged database is renamed to ``NAME.damaged-TIME``, with a log entry, and replaced by an empty one. In
-    a cluster, the other nodes then fill it. A database on a read-only or full disk is read from a copy.
+    A damaged database is renamed to ``NAME.damaged-TIME`` and replaced by an empty one, and an error is
+    logged. In a cluster, this node then gets the data back from the other nodes. A database on a read-only or
+    full disk is read from a temporary copy.
 
     Raises ``DatabaseError`` if the file can't be opened, or was written by a newer version.
     """
@@ -102,8 +107,8 @@ def _connect(path: Path) -> sqlite3.Connection:
     path.touch(mode=0o600)
     connection = sqlite3.connect(path, isolation_level=None, check_same_thread=False, timeout=5)
     if folder.copies_on_write(path.parent):
-        # Don't use WAL here: its index is a mapped file. Only exclusive locking lets SQLite leave WAL without
-        # that file.
+        # Don't use WAL on this file system. The WAL index is a mapped file, and writing to it causes SIGBUS
+        # on a full disk. Exclusive locking lets SQLite switch out of WAL mode without mapping the index.
         connection.execute("PRAGMA locking_mode=EXCLUSIVE")
         connection.execute("PRAGMA journal_mode=PERSIST")
         connection.execute("PRAGMA locking_mode=NORMAL")
@@ -150,7 +155,11 @@ def _waiting(path: Path, meta: Mapping[str, object]) -> list[Entry]:
 
 
 def _with_before(connection: sqlite3.Connection, entries: list[Entry]) -> list[Entry]:
-    """Returns the journal's records with ``before`` filled in from the database or from earlier records."""
+    """Returns the journal's records with the files' previous contents (``before``) filled in.
+
+    The journal does not store these contents. They come from an earlier record in ``entries`` if one changed
+    the same path, and otherwise from the database.
+    """
     known: dict[str, File | None] = {}
 
     def read(path: str) -> File | None:
@@ -186,20 +195,21 @@ def take(stored: Stored, record: Record) -> None:
 class Database:
     """Writes the database. All methods block, and may raise ``sqlite3.Error``.
 
-    After ``commit``, everything up to its last entry survives a power failure (synchronous=FULL).
+    When ``commit`` returns, all records stored so far survive a power failure (synchronous=FULL).
     """
 
     def __init__(self, path: Path) -> None:
         """Open a database that ``load`` has already read. Raises ``sqlite3.Error`` and ``OSError``."""
         self._connection = _connect(path)
         meta = dict(self._connection.execute("SELECT key, value FROM meta"))
-        # If an administrator removed or replaced the database, the journal has generations that it lacks.
+        # The journal may have a higher generation than the database, if an administrator removed or replaced
+        # the database.
         self.life = max(int(meta.get("life", 0)), journal.newest_life(journal_path(path))) + 1
-        """The generation number of the new journal. The first commit records it."""
+        """The journal's generation number for this run of the store. The first commit saves it."""
         self.waiting = _with_before(self._connection, _waiting(path, meta))
-        """The records of the previous journal that this database lacks."""
+        """The records that reached the journal, but not the database, before the store last stopped."""
         self.sequence = self.waiting[-1][0] if self.waiting else int(meta.get("sequence", 0))
-        """The sequence number of the last valid record in the previous journal or the database."""
+        """The sequence number of the newest record found at startup, in the journal or in the database."""
         self._pruning = Pruning(self._connection)
 
     def close(self) -> None:
@@ -232,7 +242,7 @@ class Database:
         self._connection.executemany("INSERT OR REPLACE INTO meta VALUES (?, ?)", list(meta.items()))
 
     def _put(self, records: Sequence[Record]) -> None:
-        """Store the final content of each path, and every change in the history."""
+        """Write the final content of each changed path, and add each change of a file to the history."""
         connection = self._connection
         last = {change.path: change for record in records for change in record.changes}
         files = [change.file for change in last.values() if change.file is not None]

@@ -1,12 +1,17 @@
 """Writes the store's records to disk: to the journal at once, and to the database soon after.
 
-Invariant: after ``synced(serial)``, everything up to that record survives a power failure.
+A record describes one change of the store. It has two numbers. The replica assigns the serial, which starts
+at 1 in each run of the store. This module assigns the sequence number, which continues across restarts.
+
+Invariant: once the callback ``synced(serial)`` is called, all records up to that serial survive a power
+failure.
 
 - Records that arrive during a sync of the journal share the next sync.
 - When writes pause briefly, a thread moves the records into SQLite, many in one transaction. An idle store
   writes nothing.
-- Records that don't fit into the journal go straight to SQLite. All records do so while there is no journal,
-  as on a full disk. Such records are reported as synced when SQLite has them.
+- A record goes straight to SQLite if the journal has no room for it. The same happens if there is no journal,
+  for example because the disk was too full to create one. Such a record is reported as synced when SQLite has
+  committed it.
 """
 
 from __future__ import annotations
@@ -40,9 +45,9 @@ class Disk:
         """Open the database at ``path`` for writing. ``database.load`` must have read it first.
 
         - ``synced(serial)`` reports that all records up to ``serial`` are on disk.
-        - ``failed(message)`` reports a broken disk. From then on, nothing is written or reported as synced.
-        - ``refused(message)`` reports that the disk is full or that another program has locked the database.
-          The write is retried every second, and ``synced`` is called when it succeeds.
+        - ``failed(message)`` reports a broken disk. From then on, no record is reported as synced.
+        - ``refused(message)`` reports that the disk is full or read-only, or that another program has locked
+          the database. The write is retried every second, and ``synced`` is called when it succeeds.
         """
         self._path = path
         self._tell_synced, self._tell_failed, self._tell_refused = synced, failed, refused
@@ -53,11 +58,17 @@ class Disk:
         self._flushing = False
         self._sequence = self._checkpointer.sequence
         self._appended = self._flushed = (self._sequence, 0)
-        """The (sequence, serial) of the last record that was appended to the journal, and of the last record
-        that was synced in the journal."""
+        """Two positions in the journal, each a (sequence, serial) pair. ``_appended`` is the last record
+        written to the journal. ``_flushed`` is the last record known to be safely on disk.
+        """
         self._direct = self._sequence
-        """The sequence of the last record that bypassed the journal, or 0 once the database has stored it. At
-        the start, the records of the previous journal are treated as if they had bypassed the journal."""
+        """The sequence number of the last record that bypassed the journal and went straight to the database.
+        New records also bypass the journal until the database has stored that record. The value then becomes
+        0.
+
+        The initial value is the last sequence number of the store's previous run. This keeps the old records
+        in the journal from being overwritten before the database has them.
+        """
         self._promised = 0
         self._refusing = False
         self._broken = False
@@ -142,7 +153,10 @@ class Disk:
             self._tell_failed(sentence)
 
     def _promise(self, serial: int) -> None:
-        """Report the highest synced serial, unless the database refuses writes or the disk is broken."""
+        """Call ``synced`` with the highest serial that is on disk.
+
+        The call is skipped while the database refuses writes, and after the disk has failed.
+        """
         self._promised = max(self._promised, serial)
         if not self._refusing and not self._broken:
             self._tell_synced(self._promised)

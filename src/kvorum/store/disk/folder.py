@@ -16,14 +16,19 @@ PASSING = {
     errno.EDQUOT: "its disk quota is used up; free some space",
     errno.EROFS: "its file system is read-only; see 'dmesg' for disk errors, then mount it writable",
 }
-"""Maps the errno of each temporary write error to advice for the administrator. A failed sync does not count
-as temporary, because the content of the disk is unknown afterwards."""
+"""Maps the errno of each temporary write error to advice for the administrator.
+
+A failed sync is never treated as temporary, because nobody knows afterwards which data reached the disk.
+"""
 _COPY_ON_WRITE = {0x9123683E: "btrfs", 0xCA451A4E: "bcachefs"}
 _PROBE_BYTES = 64 * 1024
 
 
 def refusal(folder: Path) -> OSError | None:
-    """Tries to write a file in ``folder``. Returns the error if it is one of ``PASSING``, else ``None``."""
+    """Write a test file in ``folder`` to find out whether its disk is full or read-only.
+
+    Returns the error if its errno is in ``PASSING``. Returns ``None`` after a success or any other error.
+    """
     try:
         with tempfile.TemporaryFile(dir=folder, buffering=0) as probe:
             left = _PROBE_BYTES
@@ -48,7 +53,7 @@ def copies_on_write(folder: Path) -> bool:
 
 @contextlib.contextmanager
 def copied(path: Path) -> Iterator[Path]:
-    """Copies a database and its journals to tmpfs, and yields the path of the copy.
+    """Copy a database and its journals to tmpfs, and yield the path of the copy.
 
     This is for a database that can't be opened in place, because its disk is full or read-only.
     """

@@ -1,19 +1,29 @@
-"""The store's journal, a file with two halves that keeps records on disk until SQLite has them.
+"""Implements the store's journal, a file that keeps records on disk until SQLite has them.
 
-Invariant: what was appended and synced can be read back, complete and in order, until ``applied`` reports
-that the database has it. Each record begins at a block of its own, so appending never rewrites synced data.
-The file has its full size from the start. So a sync writes only data, and a full disk can't stop it, unless
-the file system copies on write.
+Invariant: all records that were appended and synced can be read back, complete and in order, until
+``applied`` reports that the database has them.
 
-A record's header contains the magic, the generation, the sequence number, the last sequence number that was
-synced when the record was written, the length, and the CRC-32 of the whole record. A new format needs a new
-magic.
+The file has two halves. When one half is full, appending continues in the other. A half is reused once the
+database has all of its records. Each record starts at a block boundary, so appending never rewrites synced
+data.
+
+The file is allocated at its full size in advance. So a sync writes no metadata, and it succeeds even on a
+full disk, except on a copy-on-write file system.
+
+A record's header has these fields:
+
+- the magic number, which must change whenever the format changes
+- the journal's generation
+- the record's sequence number
+- the highest sequence number that was already synced when the record was written
+- the length of the data
+- the CRC-32 of the whole record
 
 Each start of the store begins a new generation of the journal (``life`` in the code). The database stores the
 current generation, and records of older generations are ignored.
 
-Sequence numbers have no gaps. If a record is missing although a later record says that it was synced, the
-journal is damaged. An incomplete record at the end that was never synced is dropped.
+Sequence numbers have no gaps. If a record is missing although a later record's header lists it as synced, the
+journal is damaged. An incomplete record at the end is dropped if it was never synced.
 """
 
 from __future__ import annotations
@@ -41,10 +51,10 @@ class Journal:
     """Appends records. Not thread-safe. ``append`` only writes to the page cache, so it does not block."""
 
     def __init__(self, path: Path, life: int) -> None:
-        """Open the file that ``allocate`` has created, as an empty journal of the generation ``life``.
+        """Open the journal file, which ``allocate`` must have created, and treat it as empty.
 
-        Raises ``FileNotFoundError`` if the file is missing or lacks its full size, and ``OSError`` for other
-        failures.
+        New records get the generation number ``life``. Raises ``FileNotFoundError`` if the file is missing or
+        has the wrong size, and ``OSError`` for other failures.
         """
         self.life = life
         self.descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
@@ -54,11 +64,11 @@ class Journal:
         self._ends = [0, 0]
         """The bytes used in each half."""
         self._last = [0, 0]
-        """The last sequence in each half."""
+        """The sequence number of the last record in each half."""
         self._active = 0
 
     def append(self, sequence: int, synced: int, data: bytes) -> bool:
-        """Append a record for the next sync; returns ``False`` if there is no room for it now.
+        """Append a record without syncing it. Returns ``False`` if there is no room for it now.
 
         ``synced`` is the sequence number of the last record that is already synced. Raises ``OSError`` if the
         write fails; the journal remains usable afterwards.
@@ -84,7 +94,10 @@ class Journal:
         return all(self._ends)
 
     def applied(self, sequence: int) -> None:
-        """Free the space of all records up to ``sequence``, which the database has on disk."""
+        """Note that the database has all records up to ``sequence`` on disk.
+
+        A half of the journal becomes free for reuse once the database has all of its records.
+        """
         for half in (0, 1):
             if self._last[half] <= sequence:
                 self._ends[half] = 0
@@ -95,10 +108,12 @@ class Journal:
 
 
 def allocate(path: Path) -> None:
-    """Extend the file to its full size with zeros: writing into a hole would need free space and metadata.
+    """Create the journal file if necessary, and fill it with zeros up to its full size.
 
-    Blocks on the disk. Raises ``OSError`` if there is not enough space, after freeing the space that it has
-    allocated.
+    A sparse file would not do, because writing into a hole needs free space and changes metadata.
+
+    Blocks on the disk. If there is not enough space, the file is truncated to zero bytes and ``OSError`` is
+    raised.
     """
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
@@ -114,10 +129,12 @@ def allocate(path: Path) -> None:
 
 
 def read(path: Path, life: int, applied: int) -> list[tuple[int, bytes]]:
-    """Returns (sequence, data) for each record of generation ``life`` after ``applied``, in order.
+    """Returns the records that the database lacks, as (sequence, data) pairs in order.
 
-    Returns an empty list if there is no journal. Raises ``DamagedJournal`` if a synced record is missing, and
-    ``OSError`` if the file can't be read.
+    ``applied`` is the sequence number of the last record in the database. Only records of the generation
+    ``life`` count. The list is empty if there is no journal.
+
+    Raises ``DamagedJournal`` if a synced record is missing, and ``OSError`` if the file can't be read.
     """
     found = {sequence: (synced, data) for lived, sequence, synced, data in _records(path) if lived == life}
     promised = max((synced for synced, _ in found.values()), default=0)
@@ -139,7 +156,8 @@ def newest_life(path: Path) -> int:
 def _records(path: Path) -> Iterator[tuple[int, int, int, bytes]]:
     """Yields (generation, sequence, synced, data) for each intact record, from both halves.
 
-    This includes records that the database already has; their sequences are lower.
+    This includes old records that are already in the database. Their sequence numbers are lower than those of
+    the remaining records.
     """
     try:
         content = path.read_bytes()

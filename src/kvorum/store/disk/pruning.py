@@ -12,9 +12,11 @@ from collections import Counter
 
 HISTORY_DAYS = 7
 HISTORY_OF_A_FILE = 100
-"""The number of revisions kept per file, so that a file that changes often does not displace the others."""
+"""The number of revisions kept per file. The limit stops a frequently changed file from pushing other files
+out of the history.
+"""
 _MORE_OF_A_FILE = 25
-"""A file's limit is checked each time the file has gained this many revisions."""
+"""A file is checked against ``HISTORY_OF_A_FILE`` each time it has gained this many revisions."""
 HISTORY_ROWS = 20_000
 HISTORY_BYTES = 64 << 20
 _AT_ONCE = 256
@@ -28,9 +30,9 @@ class Pruning:
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
         self._added: Counter[str] = Counter()
-        """Maps each path to the number of rows that were added for it since its last check."""
+        """Maps each path to the number of revisions that it has gained since its history was last pruned."""
         self._grown: set[str] = set()
-        """The paths that are due for a check."""
+        """The paths that have gained so many revisions that their history is due for pruning."""
         self._looked_at = 0.0
         self._rows, self._bytes = 0, 0
         connection.execute(
@@ -83,7 +85,10 @@ class Pruning:
         self._rows, self._bytes = self._rows - rows, self._bytes - size
 
     def _prune_oldest(self, too_old: float) -> bool:
-        """Delete a batch of the oldest revisions beyond the limits. Returns ``False`` if there were none."""
+        """Delete one batch of the oldest revisions. Returns ``False`` if there was nothing to delete.
+
+        A revision is deleted if the history is too large, or if it was made before the Unix time ``too_old``.
+        """
         oldest = "SELECT id, time, coalesce(length(before), 0) FROM history ORDER BY id LIMIT ?"
         rows, size, last = self._rows, self._bytes, None
         for number, when, length in self._connection.execute(oldest, (_AT_ONCE,)).fetchall():

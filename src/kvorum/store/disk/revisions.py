@@ -1,4 +1,4 @@
-"""Reads a file's history from the database. WAL allows this while another thread writes."""
+"""Reads a file's history from the database. In SQLite's WAL mode, this works while another thread writes."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""The store as a file system at /etc/pve (FUSE)."""
+"""Presents the store as a FUSE file system at /etc/pve."""

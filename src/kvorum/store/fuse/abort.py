@@ -1,13 +1,15 @@
-"""Aborts the requests to /etc/pve when the store's daemon is killed: ``python -I -S abort.py PLACE``.
+"""Aborts the pending requests to /etc/pve when the store's daemon is killed.
 
-Without this helper process, a killed daemon might never exit. One of the daemon's threads sends cache
-invalidations to the kernel, and the kernel may block that thread until a request on the same directory is
-answered. If the daemon is killed at that moment, there is a deadlock: the daemon can't exit until the request
-ends, and the kernel aborts the request only after the daemon has exited.
+This module runs as a helper process: ``python -I -S abort.py MOUNT_POINT``.
 
-So this separate process waits for the daemon to die. When the thread that started the process ends, the
-kernel sends the process SIGTERM (PR_SET_PDEATHSIG), and the process aborts all requests. A line on standard
-input means that the file system was unmounted normally. To save memory, this module imports only from the
+Without the helper, a killed daemon might never exit. One of the daemon's threads sends cache invalidations to
+the kernel, and the kernel may block that thread until a request on the same directory is answered. If the
+daemon is killed at that moment, there is a deadlock: the daemon can't exit until the request ends, and the
+kernel aborts the request only after the daemon has exited.
+
+The helper breaks this deadlock. The kernel sends it SIGTERM as soon as its parent thread in the daemon ends
+(PR_SET_PDEATHSIG), and the helper then aborts all requests. After a normal unmount, the daemon writes a line
+to the helper's standard input, and the helper just exits. To save memory, this module imports only from the
 standard library.
 """
 
@@ -25,7 +27,7 @@ _MNT_FORCE = 1
 
 
 def end_requests(place: str) -> None:
-    """Abort all requests to the file system at ``place``. Programs that wait for one get ECONNABORTED."""
+    """Abort all requests to the file system mounted at ``place``. The waiting programs get ECONNABORTED."""
     ctypes.CDLL(None).umount2(os.fsencode(place), _MNT_FORCE)
 
 

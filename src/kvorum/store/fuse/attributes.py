@@ -1,4 +1,4 @@
-"""The attributes that stat(2) shows for each path: owner, mode, size and times."""
+"""Provides the attributes that stat(2) shows for each path: owner, mode, size and times."""
 
 from __future__ import annotations
 
@@ -19,14 +19,16 @@ from kvorum.store.replica_driver import ReplicaDriver
 BLOCK = 4096
 _CACHE_SECONDS = 3600.0
 _KEPT_MAX = 8192
-"""The maximum number of cached entries. The cache speeds up directory listings: a listing needs the entries
-of all files, but a change invalidates only one entry."""
+"""The maximum number of paths whose attributes are cached. The cache speeds up directory listings, which need
+the attributes of every file, although few files change between two listings.
+"""
 
 
 class Attributes:
     """Creates and caches the ``EntryAttributes`` that the kernel asks for.
 
-    Files belong to root:www-data, and ``priv`` to root alone. Without quorum there are no write permissions.
+    All files belong to root:www-data, but the group has no access to ``priv``. Without quorum, the write
+    permissions are removed.
     """
 
     def __init__(
@@ -45,8 +47,9 @@ class Attributes:
         self._changing = changing
         self._quorate = quorate
         self._kept: dict[str, tuple[File | None, int, EntryAttributes, FileNameT]] = {}
-        """The cache. Maps a path to its file (``None`` for a directory), inode, attributes and encoded
-        name."""
+        """The cache. Maps a path to (file, inode, attributes, encoded name). For a directory, the file is
+        ``None``.
+        """
         try:
             self.gid = grp.getgrnam("www-data").gr_gid
         except KeyError:
@@ -95,7 +98,7 @@ class Attributes:
             file, number = files.get(path), numbers.get(path)
             kept = all_kept.get(path)
             if file is None or kept is None:
-                pass  # a directory may have been removed
+                pass  # not cached, or a directory, which may have been removed: ask ``of`` below
             elif kept[0] is file and kept[1] == number and number not in changing:
                 yield kept[3], file, kept[2]
                 continue

@@ -1,8 +1,8 @@
 """Validates a hand-edited corosync.conf before it is distributed. If it is invalid, close(2) fails.
 
-The file system runs this check before it sends a change to the other nodes. A refused version has no effect.
-The reason is logged, and published to all nodes under the key ``REFUSED``, so that ``.members``, the web
-interface and the cluster log can show it.
+The file system runs this check before it sends a change to the other nodes, so a refused edit has no effect.
+The reason for the refusal is logged, and published to all nodes under the key ``REFUSED``. It then appears in
+``.members``, the web interface and the cluster log.
 """
 
 from __future__ import annotations
@@ -21,15 +21,16 @@ if TYPE_CHECKING:
     from kvorum.store.group.membership import MembershipSource
     from kvorum.store.protocol import Published
     from kvorum.store.replica_driver import (
-        ReplicaDriver,  # only for its type: other packages read the constants here
+        ReplicaDriver,  # for typing only: other packages import this module just for its constants
     )
 
 log = logging.getLogger(__name__)
 
 PATH = "corosync.conf"
 REFUSED = "corosync-conf-refused"
-"""The key under which a node publishes why it last refused a corosync.conf. The value is cleared when a later
-version takes effect."""
+"""The key under which a node publishes its reason for refusing an edit of corosync.conf. The value is cleared
+when a later version of the file takes effect.
+"""
 REFUSED_SECONDS = 3600.0
 RUNNING = "corosync-config-version"
 """The key under which each node publishes the ``config_version`` that its Corosync is running."""
@@ -40,18 +41,21 @@ class Refused(Conflict):
 
 
 class Judge:
-    """Checks what local editors write to corosync.conf."""
+    """Validates the edits that programs on this node make to corosync.conf."""
 
     def __init__(self, driver: ReplicaDriver, membership: MembershipSource) -> None:
         self._driver = driver
         self._membership = membership
         self._refused_at = 0
-        """The newest known ``config_version`` at the time when this node published a refusal."""
+        """The ``config_version`` that was current when this node last refused an edit. The refusal is cleared
+        when Corosync runs a higher version.
+        """
 
     def heard(self, published: Published) -> None:
-        """Handle a published value: clear this node's ``REFUSED`` once its Corosync runs a newer version.
+        """Watch this node's published values, and clear its ``REFUSED`` message when that is out of date.
 
-        It does not matter which node wrote that version.
+        The message is out of date once this node's Corosync runs a newer version of corosync.conf. It does
+        not matter which node wrote that version.
         """
         if published.node != self._driver.node:
             return
@@ -91,11 +95,12 @@ class Judge:
         return None
 
     def _errors(self, text: str) -> tuple[str, ...]:
-        """Returns the errors in ``text``, compared with the newest known configuration.
+        """Returns the reasons why ``text`` must not replace the current corosync.conf.
 
-        The newest configuration is either the store's file or the copy in /etc/corosync. The copy is needed
-        because an editor may have moved the store's file away. While the store has its file, the copy counts
-        only if Corosync is running the copy's version.
+        The current file exists twice: in the store, and as a local copy in /etc/corosync. ``text`` is
+        compared with the one that has the higher ``config_version``. The local copy is needed because an
+        editor may have renamed the store's file while saving. If the store's file exists and Corosync is
+        known to run a different version than the local copy, the local copy is ignored.
         """
         old = self._newest()
         if old is None or text == old.text:
@@ -131,15 +136,15 @@ class Judge:
 
 
 def number(value: bytes | None) -> int:
-    """Returns a published version as a number, or -1 if there is none."""
+    """Returns a published ``config_version`` as a number, or -1 if the value is missing or invalid."""
     return int(value) if value and value.isdigit() else -1
 
 
 async def _read_by_corosync(text: str) -> tuple[str, ...]:
     """Returns the errors that corosync itself finds in ``text``.
 
-    The check runs in a task, because ``asyncio.timeout`` only works in a task, and FUSE handlers run outside
-    of tasks.
+    The check gets its own asyncio task, because it uses ``asyncio.timeout``. That timeout works only inside a
+    task, and FUSE handlers do not run in one.
     """
     said = await asyncio.ensure_future(own_check(text))
     return (said,) if said else ()

@@ -1,8 +1,8 @@
 """Answers the kernel's requests for /etc/pve, which shows the store as a file system.
 
-``OpenFiles`` keeps what programs write until they close the file. Then ``Transactions`` passes the new
+``OpenFiles`` buffers what a program writes until it closes the file. Then ``Transactions`` passes the new
 content to the store as one change. All other changes take effect at once. Nothing changes without quorum.
-``KernelCache`` knows what the kernel may have cached.
+``KernelCache`` tracks what the kernel may have cached.
 
 Everything belongs to root:www-data. Only root can access ``priv`` and ``nodes/*/priv``.
 """
@@ -71,7 +71,10 @@ class Filesystem(pyfuse3.Operations):
         membership: MembershipSource,
         stalled: Callable[[], None] = lambda: os.kill(os.getpid(), signal.SIGTERM),
     ) -> None:
-        """``stalled`` is called when the kernel stops accepting notifications. The daemon must then exit."""
+        """Set up the file system.
+
+        ``stalled`` is called if the kernel stops accepting cache invalidations. The daemon must then exit.
+        """
         super().__init__()
         self._driver = driver
         self._tree = driver.tree
@@ -91,11 +94,11 @@ class Filesystem(pyfuse3.Operations):
         self._forget = driver.listen(self._heard)
 
     async def finish(self) -> None:
-        """Refuse new changes, and wait until the files that are being written are closed and in the store."""
+        """Refuse new changes, and wait briefly until all data written to open files is committed."""
         await self._files.finish()
 
     def close(self) -> None:
-        """Stop following changes."""
+        """Stop listening for changes in the store."""
         self._forget()
         self._locks.close()
         self._cache.close()
@@ -298,11 +301,11 @@ class Filesystem(pyfuse3.Operations):
         self._cache.lost_its_name(target, replaced)
         self._inodes.renamed(source, target)
         other_mode = is_hidden(source, self._driver.node) != is_hidden(target, self._driver.node)
-        if overtaken or other_mode:  # the kernel is moving an entry that is out of date
+        if overtaken or other_mode:  # the kernel's cached entry is out of date, and would move to the target
             self._cache.notify_entry(target)
 
     async def _refuse(self, *_: Any, **__: Any) -> Any:
-        """Refuse links and devices."""
+        """Refuse to create a hard link, a symbolic link or a device node."""
         self._transactions.need_quorum()
         raise FUSEError(errno.EPERM)
 

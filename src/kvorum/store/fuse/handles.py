@@ -1,12 +1,14 @@
-"""Open files: what was written through each handle, and when it becomes the file's new content.
+"""Buffers the data that is written through each file handle, until it is committed to the store.
 
 A handle has uncommitted changes if it has created, written or truncated the file, or was opened with O_TRUNC.
+Two FUSE requests commit these changes when the file is closed:
 
-- ``flush`` runs at every close(2), even that of a duplicated descriptor, and commits only if data was
-  written. It does not commit O_TRUNC alone, because a shell opens the file with O_TRUNC and closes a
-  duplicate descriptor before it writes.
+- ``flush`` runs at every close(2), even for a duplicated descriptor. It commits only if data was written.
+  Opening with O_TRUNC is not enough, because a shell opens the file that way and closes a duplicate
+  descriptor before it writes. A commit at that point would leave the file empty on all nodes for a moment.
 - ``release`` runs after the last close and commits any remaining changes. It does not retry a commit that
-  failed in ``flush``: the program has received that error, and others may have written the file since.
+  failed in ``flush``, because the program has received that error, and others may have written the file
+  since.
 """
 
 from __future__ import annotations
@@ -21,14 +23,15 @@ class Handle:
 
     inode: int
     content: bytes = b""
-    """The content of a virtual file, made when it was opened."""
+    """For a virtual file, the content that was generated when the file was opened."""
     fixed: bool = False
     """Whether this is a virtual file, which is read from ``content``."""
     who: str = ""
-    """The process that opened the file for writing, as the history will show it; empty for a read-only
-    handle."""
+    """The process that opened the file for writing, to be recorded as the author in the history. Empty for a
+    read-only handle.
+    """
     buffer: bytearray | None = None
-    """The content as this handle sees it, once it differs from the file."""
+    """This handle's private copy of the content, including its changes. ``None`` until the first change."""
     written: bool = False
     """Whether the file was written or truncated through this handle since the last commit."""
     pending: bool = False
@@ -36,37 +39,47 @@ class Handle:
     failed: bool = False
     """Whether the commit at the last close(2) failed, and nothing has been written since."""
     mtime: float | None = None
-    """A modification time that was set through the handle while it has changes to commit."""
+    """A modification time that was set while the handle had uncommitted changes. It is committed together
+    with them.
+    """
     committing: bool = False
     """Whether a commit is in progress. Data that is written in the meantime needs another commit."""
     alone: bool = False
-    """Whether the file was created or truncated by a write-only open, and no other handle has it open. The
-    kernel then has its whole content."""
+    """Whether the file's entire content is written through this handle, so that the kernel has seen all of
+    it. This requires that a write-only open(2) created or truncated the file, and that no other handle has
+    the file open.
+    """
     shown: bool = True
     """Whether the kernel may have cached the file's attributes. The kernel drops them at each write."""
     commits: asyncio.Lock = field(default_factory=asyncio.Lock, repr=False, compare=False)
-    """Held during a commit, so that a close or sync in the meantime waits for the result."""
+    """A lock that is held during a commit. A concurrent close or sync waits on it until the commit ends."""
 
     @property
     def dirty(self) -> bool:
-        """Whether the handle has changes that the file lacks."""
+        """Whether the handle has uncommitted changes."""
         return self.written or self.pending
 
     @property
     def seen(self) -> bytearray | None:
-        """The content that only this handle sees, or ``None`` if it sees the file's."""
+        """The content that reads through this handle return, if it has uncommitted changes. Otherwise
+        ``None``, and reads return the stored file.
+        """
         return self.buffer if self.dirty or self.committing else None
 
     def known_to_kernel(self, data: bytes) -> bool:
-        """Returns whether the kernel needs no invalidation when the file's content becomes ``data``.
+        """Returns whether the kernel's cache is still valid after the stored file's content becomes ``data``.
 
-        That is the case if this handle alone wrote exactly ``data``, and the kernel has not cached the file's
-        attributes since.
+        The cache is valid if ``data`` is exactly what this handle wrote, no other handle had the file open,
+        and the kernel has not cached the file's attributes since the last write.
         """
         return self.alone and not self.shown and (self.buffer or b"") == data
 
     def write(self, offset: int, data: bytes, base: bytes) -> None:
-        """Write into the buffer, which starts as ``base``. A gap is filled with zeros."""
+        """Write ``data`` into the buffer at ``offset``, and fill any gap before it with zeros.
+
+        ``base`` is the file's stored content. The first change after an open or a commit starts from a copy
+        of it.
+        """
         buffer = self._own(base)
         if offset > len(buffer):
             buffer.extend(bytes(offset - len(buffer)))

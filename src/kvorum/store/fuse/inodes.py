@@ -1,4 +1,4 @@
-"""The inode numbers by which the kernel knows paths."""
+"""Assigns the inode numbers by which the kernel refers to paths."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class Inodes:
         return number
 
     def known(self, path: str) -> int | None:
-        """Returns the inode number of a path, or ``None`` if the kernel can't know the path."""
+        """Returns the inode number of a path, or ``None`` if it has none and so is unknown to the kernel."""
         return self._numbers.get(path)
 
     def path(self, number: int) -> str | None:
@@ -72,7 +72,10 @@ class Inodes:
         return True
 
     def removed(self, path: str) -> None:
-        """Note that the path no longer exists. A later file there gets another number."""
+        """Note that the path no longer exists.
+
+        If a file is created at this path later, it gets a new number.
+        """
         number = self._numbers.pop(path, None)
         if number is not None and number != ROOT:
             self._paths.pop(number, None)

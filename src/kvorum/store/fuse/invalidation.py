@@ -1,7 +1,8 @@
-"""Tells the kernel which cached data is out of date, in a thread of its own.
+"""Sends notifications that tell the kernel which of its cached data is out of date.
 
-A notification may block in the kernel until a pending request on the same inode is answered. The event loop
-answers the requests, so sending a notification from the loop could deadlock.
+The notifications are sent from a separate thread. A notification may block in the kernel until a pending
+request on the same inode is answered. The event loop answers the requests, so sending a notification from the
+loop could deadlock.
 """
 
 from __future__ import annotations
@@ -16,13 +17,18 @@ from collections.abc import Callable
 log = logging.getLogger(__name__)
 
 QUEUE_MAX = 300_000
-"""The maximum number of queued notifications. It exceeds the number of entries in a full store."""
+"""The maximum number of queued notifications. It is larger than the number of files and directories that the
+store can hold.
+"""
 STALL_SECONDS = 5.0
 """The longest time that the kernel may take for one notification, in seconds."""
 _LOOKS = 5
-"""The number of checks per ``STALL_SECONDS``. A notification counts as stalled only if it is still unfinished
-at all of these checks. Counting checks instead of time avoids a false alarm after the machine was paused,
-because only one check runs when it resumes."""
+"""How many times per ``STALL_SECONDS`` the event loop checks whether a notification is stuck.
+
+A notification counts as stuck when it is still unfinished after this many checks in a row. Measuring the
+elapsed time instead would raise a false alarm after the machine was paused. A pause of any length counts as
+only one check.
+"""
 WAIT_SECONDS = 0.25
 """The longest time that ``when_told`` waits, in seconds. The limit is reached when the node is too busy to
 run the notification thread."""
@@ -37,21 +43,28 @@ class Invalidation:
         self._loop = asyncio.get_running_loop()
         self._look: asyncio.TimerHandle | None = None
         self._unfinished: tuple[float | None, int] = (None, 0)
-        """The start time of the notification that was in progress at the last check, and the number of checks
-        that have seen it."""
+        """A pair that detects a stuck notification. The first item is the value of ``_began`` at the last
+        check. The second is the number of consecutive checks that saw this value.
+        """
         self._began: float | None = None
         """The start time of the notification that is in progress."""
         self._given_up = False
         self._put = self._taken = 0
-        """How many notifications have been queued, and how many of them the kernel has processed."""
+        """Two counters. ``_put`` counts the notifications that were queued, and ``_taken`` counts those that
+        the kernel has processed.
+        """
         self._awaited = 0
         """The value that ``_taken`` must reach before ``when_told`` calls back."""
         self._unawaited = 0
-        """The position of the last notification that ``when_told`` must not wait for. Until the kernel has
-        processed that notification, ``when_told`` does not wait for the ones queued behind it either."""
+        """The number of the last notification that a pending request may block in the kernel. Notifications
+        are numbered by ``_put``.
+
+        ``when_told`` does not wait for that notification. Nor does it wait for later ones that are stuck
+        behind it in the queue.
+        """
         self._waiting: list[tuple[int, Callable[[], None]]] = []
         self._wake_at: int | None = None
-        """The number of taken notifications at which the thread wakes the event loop."""
+        """The value of ``_taken`` at which the thread wakes the event loop to run the next callback."""
         self._patience: asyncio.TimerHandle | None = None
         self._thread = threading.Thread(target=self._run, name="store-invalidate", daemon=True)
         self._thread.start()
@@ -59,8 +72,8 @@ class Invalidation:
     def put(self, notify: Callable[[], None], awaited: bool = True) -> None:
         """Queue a notification. Never blocks.
 
-        If ``awaited`` is true, ``when_told`` waits for this notification, unless an earlier notification that
-        must not be awaited is still in the queue.
+        Pass ``awaited=False`` if a pending request may block the notification in the kernel. ``when_told``
+        then does not wait for it, or for later notifications that are stuck behind it in the queue.
         """
         if self._queue.qsize() < QUEUE_MAX:
             self._put += 1
@@ -75,9 +88,10 @@ class Invalidation:
             self._look_later()
 
     def when_told(self, then: Callable[[], None]) -> None:
-        """Call ``then`` when the kernel has taken all awaited notifications, or after ``WAIT_SECONDS``.
+        """Call ``then`` once the kernel has processed the notifications queued so far.
 
-        The callbacks run in the order in which they were registered.
+        The wait lasts at most ``WAIT_SECONDS``. Notifications that may be blocked are not waited for (see
+        ``put``). The callbacks run in the order in which they were registered.
         """
         if not self._waiting and self._taken >= self._awaited:
             then()
@@ -95,16 +109,20 @@ class Invalidation:
         self.wait_no_more()
 
     def wait_no_more(self) -> None:
-        """Call the waiting callbacks now, and never wait for the notifications that are already queued.
+        """Stop waiting for the notifications that are already queued, and call the waiting callbacks now.
 
-        Such a notification may be blocked by a request that in turn waits for one of the callbacks.
+        This avoids a circular wait. A new request may block a queued notification in the kernel, while the
+        request itself can't finish until one of the callbacks has run.
         """
         self._awaited, self._unawaited = 0, self._put
         if self._waiting:
             self._release()
 
     def _tell_waiting(self) -> None:
-        """Call the callbacks that are due. The thread wakes the loop for the next one."""
+        """Call each callback whose notifications the kernel has processed.
+
+        If a callback has to wait longer, set ``_wake_at``, so that the thread wakes the event loop for it.
+        """
         while self._waiting:
             self._wake_at, then = self._waiting[0]
             if self._taken < self._wake_at:

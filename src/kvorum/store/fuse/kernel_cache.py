@@ -1,7 +1,8 @@
 """Tracks what the kernel may have cached of the file system, and tells it what has changed.
 
-The kernel caches names, attributes and contents. A change from another node needs a notification. A change
-through this mount needs no notification if the kernel has itself removed the name or written the content.
+The kernel caches names, attributes and contents. When another node changes a file, the kernel must be
+notified to drop its cached data. A change through this mount often needs no notification, because the kernel
+itself has removed the name or written the content.
 """
 
 from __future__ import annotations
@@ -22,33 +23,45 @@ from kvorum.store.replica_driver import ReplicaDriver
 
 
 class KernelCache:
-    """The inodes that the kernel knows, and the notifications about them."""
+    """Tracks the inodes that the kernel knows, and invalidates its cache when their files change."""
 
     def __init__(
         self, driver: ReplicaDriver, inodes: Inodes, handles: Handles, stalled: Callable[[], None]
     ) -> None:
-        """``stalled`` is called when the kernel stops accepting notifications. The daemon must then exit."""
+        """Start the thread that sends notifications to the kernel.
+
+        ``stalled`` is called if the kernel stops accepting them. The daemon must then exit.
+        """
         self._driver = driver
         self._tree = driver.tree
         self._inodes = inodes
         self._handles = handles
         self.removed: dict[int, File] = {}
-        """The last content of each unlinked inode, kept until the kernel forgets the inode. It serves
-        programs that still have the file open, or that open it by a name that the kernel still caches."""
+        """The last content of each unlinked inode, kept until the kernel forgets the inode. A program may
+        still have the file open, or may still open it through a name in the kernel's cache.
+        """
         self.shown: dict[int, File] = {}
-        """The content that the kernel may have cached for each inode, as of its last lookup or change."""
+        """Maps each inode to the version of its file that the kernel may have cached. Updated at each lookup
+        and each change.
+        """
         self._changing: Counter[str] = Counter()
         """The paths that are being changed through this file system."""
         self._locked: Counter[str] = Counter()
-        """The directories that the kernel has locked for a request that is still waiting for the other
-        nodes."""
+        """The directories that the kernel has locked for a pending request, such as a mkdir. Each stays
+        locked until the other nodes have confirmed the change and the request is answered.
+        """
         self._removing: dict[str, bool] = {}
-        """Maps each path that a pending request is removing to whether a notification for it was skipped."""
+        """The paths that pending requests are removing. The value is true if a notification for the path was
+        skipped.
+        """
         self._invalidation = Invalidation(stalled)
         driver.show_before_synced(self._invalidation.when_told)
 
     def close(self) -> None:
-        """Send the queued notifications, and stop delaying acknowledgements for them."""
+        """Send the queued notifications and stop the thread.
+
+        From now on, the replica acknowledges changes without waiting for the kernel's cache.
+        """
         self._driver.show_before_synced(None)
         self._invalidation.close()
 
@@ -94,10 +107,11 @@ class KernelCache:
 
     @contextlib.contextmanager
     def removing(self, path: str) -> Iterator[None]:
-        """Skip notifications for ``path`` while a request removes it: the kernel then drops the name itself.
+        """Skip notifications for ``path`` while a request removes it.
 
-        A notification would wait in the kernel for the directory, which the request locks. If the request
-        fails, a notification that was skipped for this reason is sent after all.
+        If the request succeeds, the kernel drops the name itself. A notification would only block, because
+        the request holds the kernel's lock on the directory. If the request fails, the skipped notification
+        is sent after all.
         """
         self._removing.setdefault(path, False)
         try:
@@ -124,12 +138,17 @@ class KernelCache:
             self.notify_entry(change.path)
 
     def _replaced(self, inode: int, change: Change) -> bool:
-        """Give the changed path a new inode if necessary; returns whether it did.
+        """Give the changed path a new inode if necessary. Returns whether it did.
 
-        A new inode is necessary when the content changes, the change did not come through this mount, and no
-        program has the file open for writing. If the old inode were changed in place, a reader could get a
-        mix of the old and the new content. This would affect programs that already have the file open, and
-        programs that open it before the kernel has dropped the old content.
+        If the old inode were changed in place, a reader could get a mix of the old and the new content. This
+        would affect programs that already have the file open, and programs that open it before the kernel has
+        dropped the old content.
+
+        So a path gets a new inode when all of these conditions hold:
+
+        - The content has changed.
+        - The change did not come through this mount.
+        - No program has the file open for writing.
         """
         old = self.shown.get(inode)
         if (
@@ -146,7 +165,7 @@ class KernelCache:
         return True
 
     def notify_entry(self, path: str) -> None:
-        """Tell the kernel to drop a name."""
+        """Tell the kernel to drop its cached directory entry for ``path``."""
         parent, _, name = path.rpartition("/")
         above = self._inodes.known(parent)
         if above is not None:
@@ -164,7 +183,10 @@ class KernelCache:
 
 @contextlib.contextmanager
 def _counted(counter: Counter[str], paths: Iterable[str]) -> Iterator[None]:
-    """Count the paths in ``counter`` while the context is open. Paths with a count of 0 are removed."""
+    """Add 1 to the count of each path while the context is open.
+
+    Afterwards, a path is removed from ``counter`` if its count is back at 0.
+    """
     for path in paths:
         counter[path] += 1
     try:

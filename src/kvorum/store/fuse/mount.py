@@ -33,10 +33,11 @@ async def mounted(
 ) -> AsyncIterator[None]:
     """Mount the store at ``place`` while the context is open. A process can have only one mount.
 
-    With ``guarded``, nobody can write to ``place`` while the store is not mounted. If the file system is
-    unmounted while the context is open, this process gets SIGTERM, and leaving the context raises
-    ``KvorumError``, so that systemd restarts the daemon. Also raises ``KvorumError`` if the store can't be
-    mounted.
+    With ``guarded``, the mount point is protected against writes whenever the store is not mounted. Raises
+    ``KvorumError`` if the store can't be mounted.
+
+    If someone else unmounts the file system, this process sends itself SIGTERM. Leaving the context then
+    raises ``KvorumError``, so that systemd restarts the daemon.
     """
     await _unmount(place)
     if guarded:
@@ -55,7 +56,7 @@ async def mounted(
 
     def abort_requests() -> None:
         abort.end_requests(str(place))
-        lose()  # a request whose handler never returns keeps the task below from ending
+        lose()  # don't wait for the task below: it never ends if a request's handler hangs
 
     filesystem = Filesystem(driver, membership, abort_requests)
     options = {*pyfuse3.default_options, "fsname=kvorum", "default_permissions", "allow_other"}
@@ -92,7 +93,10 @@ async def mounted(
 
 @contextlib.contextmanager
 def _abort_on_death(place: Path) -> Iterator[None]:
-    """Run a helper process (``abort``) that aborts all FUSE requests if this process dies in the context."""
+    """Run the helper process ``abort`` while the context is open.
+
+    If this process dies, the helper aborts all pending FUSE requests.
+    """
     argv = [sys.executable, "-I", "-S", abort.__file__, str(place)]
     with subprocess.Popen(argv, stdin=subprocess.PIPE) as process:
         assert process.stdin is not None

@@ -1,8 +1,9 @@
 """Protects the mount point /etc/pve against writes while the store is not mounted.
 
-A file in that folder would never reach the cluster, and the next mount would hide it. So the folder is
-immutable (chattr(1)), and writes fail with EPERM. Where the file system does not support this flag, an empty
-read-only file system covers the folder, and writes fail with EROFS.
+A file written to the bare mount point would never reach the cluster, and the next mount would hide it. So the
+folder is made immutable (chattr(1)), and writes fail with EPERM. If the underlying file system does not
+support this flag, an empty read-only file system is mounted on the folder instead, and writes fail with
+EROFS.
 
 ``python -m kvorum.store.fuse.mount_point`` removes either protection when the package is removed.
 """
@@ -29,7 +30,7 @@ _IMMUTABLE = 0x10
 _MNT_DETACH = 2
 _MS_RDONLY, _MS_NOSUID, _MS_NODEV, _MS_NOEXEC = 1, 2, 4, 8
 _NAMED = 20
-"""The maximum number of stray files that the log message lists."""
+"""The maximum number of file names in the warning about files found in the bare mount point."""
 
 
 def guard(place: Path, aside: Path) -> None:
@@ -47,7 +48,7 @@ def guard(place: Path, aside: Path) -> None:
             _keep_aside(place, aside / time.strftime("written-without-store-%Y%m%d-%H%M%S"))
         _protect(place)
     except OSError as error:
-        if error.errno != errno.EROFS:  # otherwise nobody can write there anyway
+        if error.errno != errno.EROFS:  # a read-only file system needs no protection
             log.warning(
                 "'%s' is not protected against writes while the store is not running: %s", place, error
             )

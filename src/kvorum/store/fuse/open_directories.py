@@ -1,4 +1,4 @@
-"""Lists directories. A listing has the names that were there when the directory was opened."""
+"""Lists directories. A listing contains the names that existed when the directory was opened."""
 
 from __future__ import annotations
 
@@ -49,7 +49,10 @@ class OpenDirectories:
         return FileHandleT(number)
 
     def read(self, number: int, start: int, token: ReaddirToken) -> None:
-        """Reply with the names from ``start`` on that fit into the kernel's buffer, and their attributes."""
+        """Send the kernel the directory's names with their attributes, beginning at the index ``start``.
+
+        The reply ends when the kernel's buffer is full.
+        """
         directory = self._inodes.path(self._handles.by_number[number].inode)
         prefix = f"{directory}/" if directory else ""
         reply, shown, inodes = pyfuse3.readdir_reply, self._cache.shown, []

@@ -47,10 +47,10 @@ class OpenFiles:
         self._change_ended = asyncio.Event()
 
     async def finish(self) -> None:
-        """Refuse new changes, and wait until the files that are being written are closed and in the store.
+        """Refuse new changes, and wait until all data written to open files is committed.
 
-        The wait is needed because a shell ignores errors from close(2), so its last output would be lost
-        silently.
+        The wait lasts at most ``_FINISH_SECONDS``. It is needed because close(2) fails once the store has
+        stopped. A shell ignores that error, so its last output would be lost silently.
         """
         self._transactions.stopping = True
         try:
@@ -144,7 +144,7 @@ class OpenFiles:
                 await self._commit(handle)
 
     async def commit_changes_to(self, path: str) -> None:
-        """Commit what a program has written to the file at ``path`` and not closed yet."""
+        """Commit any uncommitted changes to the file at ``path``, although a program still has it open."""
         inode = self._inodes.known(path)
         handle = self._handles.changing.get(inode) if inode is not None else None
         if handle is not None:
@@ -174,8 +174,8 @@ class OpenFiles:
     def _drop_uncommitted_name(self, inode: int) -> None:
         """Make the kernel forget the name of a new file that never reached the store.
 
-        This happens when the file's only commit was refused. If the kernel kept the name cached, the next
-        program that opens it would get ENOENT.
+        This is needed when a program creates a file and the store refuses to commit it. If the kernel kept
+        the name cached, the next program to open that name would get ENOENT.
         """
         path = self._inodes.path(inode)
         if not path or self._handles.is_open(inode) or path in self._virtual.reserved:
@@ -209,9 +209,10 @@ class OpenFiles:
             await self._transactions.commit(requester(ctx), Touch(path, mtime))
 
     async def _commit(self, handle: Handle) -> None:
-        """Replace the file's content by the handle's buffer. A file that was removed stays removed.
+        """Write the handle's buffer to the store as the file's new content.
 
-        Call it with ``handle.commits`` held.
+        If the file was removed in the meantime, it is not created again. The caller must hold the lock
+        ``handle.commits``.
         """
         path = self._inodes.path(handle.inode)
         if path is None or handle.buffer is None:
@@ -243,6 +244,7 @@ class OpenFiles:
 def _only_writes(flags: int) -> bool:
     """Returns whether the file is opened write-only, which rules out writes through mmap(2).
 
-    After a write through mmap, the kernel does not always drop the cached attributes.
+    This matters for ``Handle.alone``, which relies on the kernel dropping its cached attributes at each
+    write. After a write through mmap, the kernel does not always drop them.
     """
     return flags & os.O_ACCMODE == os.O_WRONLY

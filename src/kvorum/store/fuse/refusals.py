@@ -37,7 +37,7 @@ def check_new(tree: Tree, reserved: Collection[str], path: str) -> None:
 def check_guest(tree: Tree, path: str, source: str) -> None:
     """Raise EEXIST if ``path`` is a guest's configuration and another file already uses that VM id.
 
-    The file ``source`` does not count, so that a configuration can be moved.
+    For a rename, ``source`` is the old path. That file is ignored, so that a configuration can be moved.
     """
     vmid = guest_id(path)
     if vmid is not None and tree.guest_path(vmid) not in (None, path, source):

@@ -24,7 +24,7 @@ _COMM_BYTES = 64
 
 
 class Transactions:
-    """The changes that programs make through the file system."""
+    """Commits the changes that programs make through the file system."""
 
     def __init__(
         self, driver: ReplicaDriver, membership: MembershipSource, corosync_conf: Judge, cache: KernelCache
@@ -37,10 +37,10 @@ class Transactions:
         """Whether the store is stopping. Only changes to files that are already open are then accepted."""
 
     def need_quorum(self, *, begun: bool = False) -> None:
-        """Raise EROFS without quorum, or while the store is stopping.
+        """Raise EROFS if there is no quorum, or if the store is stopping.
 
-        ``begun`` marks a change to a file that is already open, which is accepted while the store is
-        stopping.
+        Pass ``begun=True`` for a change to a file that is already open. Such a change is still accepted while
+        the store is stopping.
         """
         if not self._membership.current.quorate or (self.stopping and not begun):
             raise FUSEError(errno.EROFS)
@@ -74,9 +74,9 @@ class Transactions:
 
 
 def requester(ctx: RequestContext) -> str:
-    """Describes the process that sent a request, for the history: ``uid 0 pid 123 vi``.
+    """Returns a description of the process that sent a request, such as ``uid 0 pid 123 vi``.
 
-    The name is missing if the process has already ended.
+    The history records it as the author. The program's name is missing if the process has already ended.
     """
     name = ""
     with contextlib.suppress(OSError):  # the process has ended

@@ -1,4 +1,7 @@
-"""The virtual files and links at the top of /etc/pve. Virtual files are generated when they are read."""
+"""Provides the virtual files and symbolic links in the root of /etc/pve.
+
+A virtual file, such as ``.members``, is not stored. Its content is generated when it is read.
+"""
 
 from __future__ import annotations
 
@@ -42,9 +45,9 @@ class VirtualFiles:
         self._driver = driver
         self._membership = membership
         self._guest_lines: dict[str, tuple[str, int, str]] = {}
-        """Maps each VM id to the path and version of its configuration, and to its line in ``.vmlist``."""
+        """A cache for ``.vmlist``. Maps each VM id to (configuration path, configuration version, line)."""
         self._shown = (b"", b"")
-        """The cached ``.vmlist``: the checksum of the tree that it was made from, and its content."""
+        """The last generated ``.vmlist``, as a pair: the tree's checksum at that time, and the content."""
         self._makers: Mapping[str, Callable[[], bytes]] = {
             ".members": self._members,
             ".vmlist": self._vmlist,
@@ -71,7 +74,10 @@ class VirtualFiles:
         return name == DEBUG
 
     def write(self, name: str, data: bytes) -> bool:
-        """Turn debug messages of this node on (``1``) or off (``0``); returns ``False`` for other data."""
+        """Handle a write to ``.debug``: ``1`` turns the store's debug messages on, and ``0`` turns them off.
+
+        This affects only this node. Returns ``False`` for any other data or file.
+        """
         wanted = data.strip()
         if name != DEBUG or wanted not in (b"0", b"1"):
             return False
@@ -118,9 +124,10 @@ class VirtualFiles:
         return sorted(line for line in lines if line)
 
     def _vmlist(self) -> bytes:
-        """Returns the list of guests. The line of each guest is cached, since there may be thousands.
+        """Returns the content of ``.vmlist``, the list of all guests.
 
-        stat(2) also needs this content, for the size.
+        Each guest's line is cached, because there may be thousands of guests. Even stat(2) calls this method,
+        to get the file's size.
         """
         if self._shown[0] == self._driver.root:
             return self._shown[1]

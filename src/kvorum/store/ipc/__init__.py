@@ -1,1 +1,1 @@
-"""The store's local socket, through which other daemons and commands read and change the configuration."""
+"""Provides the store's local socket, through which other programs read and change the configuration."""

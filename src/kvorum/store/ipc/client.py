@@ -1,4 +1,4 @@
-"""The store's client for other processes. It keeps an in-memory mirror that pve-cluster updates."""
+"""Connects another process to the store. The client keeps an in-memory mirror that pve-cluster updates."""
 
 from __future__ import annotations
 
@@ -23,14 +23,16 @@ log = logging.getLogger(__name__)
 _RETRY_MIN, _RETRY_MAX = 0.05, 1.0
 _HISTORY_SECONDS = 10.0
 _GRACE = 2.0
-"""How long the client keeps waiting after a request's deadline, in seconds. This gives the server's own
-answer to the timeout a chance to arrive."""
+"""How long the client keeps waiting after a request's deadline, in seconds. The server reports the timeout
+itself, and its reply needs time to arrive.
+"""
 
 
 class StoreClient(Store):
-    """A mirror of the store over its local socket. Use it as an async context manager.
+    """A client that mirrors the store through its local socket. Use it as an async context manager.
 
-    While pve-cluster restarts, reads still work, and writes wait until it is back or their deadline passes.
+    While pve-cluster restarts, reads still work. Writes wait until pve-cluster is back, or until their
+    deadline passes.
     """
 
     def __init__(self, socket: Path) -> None:
@@ -131,7 +133,10 @@ class StoreClient(Store):
         return await self._ask(writer, message, left + _GRACE)
 
     def _exactly(self, expect: Expect) -> Expect:
-        """Adds the file's digest to a precondition that has none, if the mirror has the expected version."""
+        """Returns the precondition with the file's digest added, so that the content is checked too.
+
+        The digest is added only if it is missing and the mirror has the expected version of the file.
+        """
         if expect.digest:
             return expect
         file = self._tree.read(expect.path)
@@ -184,10 +189,11 @@ class StoreClient(Store):
         return found[0]
 
     async def restore(self, path: str, number: int, *, who: str = "") -> int:
-        """Restore ``path`` to its state before the change ``number``. This may delete the file.
+        """Restore ``path`` to its state before revision ``number``.
 
-        Returns the store's new version. Raises like ``revision`` and ``transact``, and ``Conflict`` if the
-        file changes in the meantime.
+        If the file did not exist before that revision, it is deleted. Returns the store's new version. Raises
+        ``Conflict`` if someone else changes the file at the same time. Also raises the errors of ``revision``
+        and ``transact``.
         """
         before = (await self.revision(path, number)).before
         now = self._tree.read(path)

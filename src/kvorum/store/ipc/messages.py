@@ -1,9 +1,11 @@
-"""The messages on the store's socket. Each is MessagePack, prefixed with a 4-byte big-endian length.
+"""Defines the messages on the store's socket. Each is MessagePack, prefixed with a 4-byte big-endian length.
 
-Client and server belong to one installation, but their versions may differ during an upgrade. So fields are
-only added at the end with a default, and tags are never reused. The server answers unknown requests with an
-error, and clients ignore unknown messages. Version 0.1.0 of Kvorum lacks both of these rules. So send a
-client a new kind of message only if it has asked for that kind in a field of ``Hello``.
+Client and server belong to one installation, but their versions may differ during an upgrade. So a new field
+must come last and have a default, and a tag is never reused.
+
+The server answers an unknown request with an error, and a client ignores an unknown message. Kvorum 0.1.0
+does neither and drops the connection instead. So the server may send a new kind of message only to a client
+that has asked for it in a field of ``Hello``.
 """
 
 from __future__ import annotations
@@ -136,7 +138,7 @@ class Revision(msgspec.Struct, frozen=True, array_like=True):
     who: str
     node: str
     size: int | None
-    """The size of the file before the change in bytes; ``None`` if it did not exist."""
+    """The file's size in bytes before the change, or ``None`` if the file did not exist."""
     before: bytes | None = None
     """The content before the change, if it was requested."""
 
@@ -156,7 +158,7 @@ class Leased(msgspec.Struct, frozen=True, array_like=True, tag=8):
 
 
 class Holders(msgspec.Struct, frozen=True, array_like=True, tag=9):
-    """The owners of all leases by name. Sent when a lease gets another owner or is released."""
+    """Maps the name of each lease to its owner. Sent when a lease gets another owner or is released."""
 
     owners: dict[str, str]
 
@@ -180,7 +182,7 @@ ERRORS: dict[str, Callable[[str], KvorumError]] = {
 
 
 class Unknown(msgspec.Struct, frozen=True):
-    """A message of an unknown kind. The other side has a newer package."""
+    """A message of an unknown kind, which means that the sender runs a newer version of Kvorum."""
 
     id: int
     """The request's id, if the message is a request."""

@@ -1,8 +1,10 @@
 """Serves the store on a Unix socket, and sends every change to the clients in order.
 
-A client's user is taken from SO_PEERCRED. Root and this daemon's own user may read and change everything. The
-group www-data may read everything except ``priv``, and change nothing. A client that is too slow is
-disconnected; it can reconnect and resume.
+A client's user is taken from SO_PEERCRED. Root and this daemon's own user may read and change everything.
+Members of the group www-data may only read files. They can't see the ``priv`` directories or the TLS keys of
+other nodes.
+
+A client that reads too slowly is disconnected. It can reconnect and resume.
 """
 
 from __future__ import annotations
@@ -39,10 +41,12 @@ _BEHIND_BYTES = 192 << 20
 _REQUESTS = 256
 
 _GATHER_SECONDS = 0.005
-"""The minimum time between two deliveries of changes. Changes in between are delivered together."""
+"""The minimum time between two deliveries of changes to the clients. Changes that arrive during this time are
+sent together.
+"""
 
 _HELD_SECONDS = 0.05
-"""The longest time for which a change is withheld from clients while it is not yet on this node's disk."""
+"""How long to wait for a change to reach this node's disk. After that, the clients get the change anyway."""
 
 _OLDER = (
     "pve-cluster on this node is older than the program that uses it and does not support this request; "
@@ -59,7 +63,7 @@ class _Client:
         """Whether the client may read ``priv`` and change things."""
         self.ready = False
         self.queued: list[bytes] = []
-        """Changes that are sent together with the next message."""
+        """Encoded changes that have not been sent yet. They go out ahead of the next message."""
         self.requests: set[asyncio.Task[None]] = set()
 
     def send(self, data: bytes = b"") -> None:
@@ -73,7 +77,7 @@ class _Client:
 
 
 class Server:
-    """Serves the socket while ``running`` is open."""
+    """Serves the store's socket while the context manager ``running`` is open."""
 
     def __init__(self, driver: ReplicaDriver, membership: MembershipSource, path: Path) -> None:
         self._driver = driver
@@ -85,11 +89,12 @@ class Server:
         self._mark = driver.root
         self._loop = asyncio.get_running_loop()
         self._held: asyncio.TimerHandle | None = None
-        """The timer that delays the queued changes: first to gather more of them, then to wait for the
-        disk."""
+        """The timer that delays sending the queued changes. It first runs while more changes are gathered,
+        and then limits the wait for the disk.
+        """
         self._gathered = False
         self._told_at = float("-inf")
-        """The loop's time of the last delivery."""
+        """When changes were last sent to the clients, by the event loop's clock."""
         self._on_disk = False
         """Whether the queued changes are on disk."""
         self._holders: dict[str, str] = {}
@@ -115,7 +120,10 @@ class Server:
             self._path.unlink(missing_ok=True)
 
     def refresh(self) -> None:
-        """Update the membership after a change of status, votes or corosync.conf."""
+        """Recompute the membership, and send it to the clients if it has changed.
+
+        Call this after a change to the replica's status, the votes or corosync.conf.
+        """
         if self._membership.update(self._driver.status):
             self._driver.values.forget_others(self._membership.current.nodes)
             self._broadcast(stream.Members(self._membership.current))
@@ -160,11 +168,11 @@ class Server:
             self._backlog_bytes -= _size(self._backlog.popleft()[1])
 
     def _hold(self, message: stream.Changes) -> None:
-        """Queue a change for the clients until it is on this node's disk.
+        """Queue a change, to be sent to the clients once it is on this node's disk.
 
-        Changes that come shortly after a delivery are batched, because each delivery wakes the clients, which
-        then compete with the next writes for CPU time. The client that requested a change receives it
-        together with the reply.
+        Changes that follow each other quickly are sent in one batch. Each delivery wakes the clients, which
+        then take CPU time away from the next writes. The client that requested a change gets it no later than
+        the reply to its request.
         """
         for client, data in self._framed(message):
             client.queued.append(data)
@@ -225,7 +233,7 @@ class Server:
             stream.Value(node, key, value, ttl)
             for (node, key), (value, ttl) in driver.values.current().items()
         ]
-        messages.append(stream.Members(self._membership.current))  # last: the client is then connected
+        messages.append(stream.Members(self._membership.current))  # last, as it marks the client connected
         for message in messages:
             client.send(stream.frame(message if client.private else _public(message, self._driver.node)))
         client.ready = True
@@ -312,7 +320,10 @@ class Server:
         client.send(stream.frame(reply))
 
     async def _settle(self, path: str) -> None:
-        """Wait until the database has the whole history. Raises ``KvorumError`` if that takes too long."""
+        """Wait until all changes so far are in the database, so that the history is complete.
+
+        Raises ``KvorumError`` if that takes too long.
+        """
         try:
             await self._driver.settle()
         except TimeoutError:

@@ -1,1 +1,1 @@
-"""Optional optimisations of the store's speed and memory. The store behaves the same without them."""
+"""Makes the store faster and saves memory. The store behaves the same without these optimisations."""

@@ -1,16 +1,16 @@
 """Runs pyfuse3's workers in callbacks, not as tasks. The event loop spends 13 to 20 % less time on a request.
 
-A task that waits for /dev/fuse needs one extra iteration of the event loop after a request arrives, another
-to hand over a lock, and an epoll update for each request. On a busy node, this costs more than the request
-itself.
+When a worker is an asyncio task, each request costs two extra iterations of the event loop: one to wake the
+task, and one to hand over pyfuse3's lock. It also costs an epoll update. On a busy node, this overhead takes
+longer than the request itself.
 
 In this module, a worker is a plain coroutine. It is resumed by the callback for a new request, or by the
 future that it awaits. Each time epoll reports /dev/fuse as readable, exactly one worker reads one request.
 This matters because a read without a pending request would block the event loop.
 
-``install`` replaces the parts of pyfuse3's asyncio layer that are involved: the wait for a request, its lock,
-and the nursery in which workers run. Handlers may await futures, locks and events. They must not use anything
-that needs a task, such as ``asyncio.timeout``.
+``install`` replaces three parts of pyfuse3's asyncio layer: the function that waits for a request, the lock
+around that wait, and the nursery (task group) that runs the workers. Request handlers may await futures,
+locks and events. They must not use anything that needs a task, such as ``asyncio.timeout``.
 """
 
 from __future__ import annotations
@@ -40,7 +40,10 @@ class _Name:
 
 
 class _NoLock:
-    """A no-op replacement for pyfuse3's lock, which is not needed: each request resumes only one worker."""
+    """A no-op replacement for pyfuse3's lock.
+
+    No lock is needed, because a request resumes only one worker.
+    """
 
     async def __aenter__(self) -> None:
         return
@@ -64,7 +67,7 @@ class FuseWorkers:
         self._closing = False
 
     def install(self) -> None:
-        """Make pyfuse3 run its workers here from now on."""
+        """Patch pyfuse3, so that this object runs its workers from now on."""
         ours: dict[str, object] = {
             "wait_readable": self.wait_readable,
             "notify_closing": self.notify_closing,

@@ -70,7 +70,7 @@ class KernelFlusher(Flusher):
         if numbers is None:
             raise OSError(errno.ENOSYS, f"no system call numbers for {platform.machine()}")
         setup, self._submit, self._getevents = numbers
-        # PyDLL keeps the interpreter's lock during the calls, which is fine since they do not block.
+        # PyDLL holds the GIL during the calls, which is fine since they do not block.
         self._library = ctypes.PyDLL(None, use_errno=True)
         self._library.syscall.restype = ctypes.c_long
         self._context = ctypes.c_ulong(0)
