@@ -1,14 +1,14 @@
-"""The audit log: a JSON line for each requested change, with the user, the address and the result.
+"""Writes the audit log: a JSON line for each requested change, with the user, the address and the result.
 
     {"time": "2026-11-28T06:00:00.000Z", "user": "joe@pve!ci", "address": "10.0.0.7", "method": "POST",
      "path": "/nodes/n1/qemu/100/status/start", "parameters": {"timeout": "30", "password": null},
      "status": 200, "task": "UPID:…"}
 
-A line contains the names of all parameters, but it contains a value only if the parameter is listed in
-``SHOWN`` as free of secrets. So a new parameter can't reveal a secret by mistake.
+A line names the request's parameters, but shows their values only for the parameters in ``SHOWN``, which
+are known to contain no secrets. So a new parameter can't reveal a secret by mistake.
 
-Clients that are not logged in can't fill the log: at most one of their failures is logged per address and
-minute. The field ``more`` counts the failures that were skipped since that address's previous line.
+To keep unauthenticated clients from filling the log, their failed calls are logged at most once a minute for
+each address. The field ``more`` says how many failures were skipped since that address's previous line.
 """
 
 from __future__ import annotations
@@ -60,16 +60,17 @@ SHOWN = frozenset(
 class AuditLog(Auditor):
     """Writes the audit log to a file, and rotates the file at 16 MiB.
 
-    The log opens its file for each line, so logrotate may rename the file at any time.
+    The file is opened anew for each line, so logrotate may rename it at any time.
     """
 
     def __init__(self, path: Path, clock: Clock = wall_clock) -> None:
         self._path = path
         self._clock = clock
         self._strangers: dict[str, tuple[float, int]] = {}
-        """Maps each client network to the time of its last logged failure and the number skipped since.
+        """The rate limit's state for failed, unauthenticated calls.
 
-        Only failures of unauthenticated calls are counted.
+        Each client network maps to a pair: the time of its last logged failure, and the number of failures
+        that have been skipped since then.
         """
 
     def note(
@@ -118,9 +119,9 @@ class AuditLog(Auditor):
     def _more(self, identity: Identity, status: int) -> int | None:
         """Rate-limit the log lines for failed, unauthenticated calls.
 
-        Returns ``None`` if this call must not be logged. Otherwise, returns the number of failures from the
-        caller's network that were skipped since its previous line. For a call that is authenticated or
-        successful, the result is always 0.
+        Returns ``None`` if this call must not be logged. Otherwise, returns the value for the field ``more``:
+        how many failures from the caller's network were skipped since the last logged one. For a call that is
+        authenticated or successful, the result is always 0.
         """
         if identity.user != NOBODY.user or status == HTTPStatus.OK:
             return 0

@@ -41,13 +41,13 @@ from kvorum.core.errors import AuthenticationError
 from kvorum.interface import Identity
 
 INVALID_TICKET = "permission denied - invalid PVE ticket"
-NO_TOKEN = "no such API token '{}', or its value is wrong"  # noqa: S105  # a sentence
+NO_TOKEN = "no such API token '{}', or its value is wrong"  # noqa: S105  # an error message
 INVALID_CSRF = "Permission denied - invalid csrf token"
 
 _REMEMBERED = 1024
 _ROOT = "root@pam"
 FORMER_KEYS_S = 900.0
-"""The seconds for which root can renew an old ticket after the node joins or leaves a cluster."""
+"""How long root can still renew an old ticket when the node joins or leaves a cluster, in seconds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +77,10 @@ class Authentication:
         self._generation = (b"", b"")
         self._former_keys: tuple[tuple[rsa.RSAPublicKey, ...], float] = ((), 0.0)
         self._said: dict[str, float] = {}
-        """Maps the nonce of each accepted parameter signature to the time of its use, to detect replays."""
+        """The nonces of recently accepted calls from other nodes, each with its time.
+
+        Used to detect replays.
+        """
 
     def identify(
         self,
@@ -89,10 +92,11 @@ class Authentication:
     ) -> Identity | None:
         """Returns the caller, or ``None`` if the request has no credentials.
 
-        ``changes`` says whether the request may change anything. Such a request needs a CSRF token in
-        addition to a user's ticket. ``call`` is the request's target node, verb and path; a node ticket is
-        accepted only if it was issued for exactly this call. Raises ``AuthenticationError`` for wrong or
-        expired credentials.
+        ``changes`` is true if the request can modify something. In that case, a user's ticket is accepted
+        only together with a CSRF token. ``call`` contains the request's target node, verb and path. A node's
+        ticket is accepted only if it was issued for exactly this call.
+
+        Raises ``AuthenticationError`` for wrong or expired credentials.
         """
         if credentials.node_ticket:
             public, now = self._keys.public, self._clock()
@@ -116,8 +120,9 @@ class Authentication:
     def still_valid(self, sent: Credentials, identity: Identity) -> bool:
         """Returns whether a connection that was authenticated earlier may stay open.
 
-        The user or token must still be active, and the user's sessions must not have been ended since the
-        login. The expiry of the ticket does not close the connection.
+        The connection must close if its user or token has been removed or disabled, or has expired. A
+        connection that was opened with a ticket must also close if the user has been logged out, or if the
+        ticket's signing key is no longer accepted. The ticket's age does not matter.
         """
         if not self._authority.active(identity.name):
             return False
@@ -135,17 +140,21 @@ class Authentication:
         return login.user if self._authority.active(login.user) else None
 
     def keep_root_tickets(self) -> None:
-        """Allow root's current tickets to be renewed after this node's keys have been replaced.
+        """Remember the current public keys, so that root stays logged in after the keys are replaced.
 
-        Call this before the node joins or leaves a cluster. The old tickets can then be renewed in this
-        process only, for ``FORMER_KEYS_S`` seconds. That is safe because the node's root is also root of the
-        cluster that the node joins. Tickets of other users can't be renewed, because the same name may belong
-        to someone else in the new cluster's ``pve`` realm.
+        Call this before the node joins or leaves a cluster, because the node then gets new keys. For the next
+        ``FORMER_KEYS_S`` seconds, root can exchange an old ticket for a new one, but only in this process.
+        That is safe because root on a joining node becomes root of the whole cluster anyway. Other users have
+        to log in again, because their names may belong to different people in the new cluster's ``pve``
+        realm.
         """
         self._former_keys = (self._keys.public, self._clock() + FORMER_KEYS_S)
 
     def is_former_root_ticket(self, ticket: str, user: str) -> bool:
-        """Returns whether this is root's valid ticket from before the node's keys changed."""
+        """Returns whether ``ticket`` is an unexpired ticket of root, signed with the node's former keys.
+
+        Only the keys saved by ``keep_root_tickets`` count, and only for ``FORMER_KEYS_S`` seconds.
+        """
         keys, until = self._former_keys
         now = self._clock()
         if user != _ROOT or now > until:
@@ -154,7 +163,10 @@ class Authentication:
         return login is not None and login.user == user and login.valid(now)
 
     def known_token(self, credentials: Credentials) -> None:
-        """Raise ``AuthenticationError`` if the token does not exist. Its secret is not checked."""
+        """Raise ``AuthenticationError`` unless the API token exists and is active.
+
+        Its secret is not checked.
+        """
         name = credentials.token.partition("=")[0]
         if "!" not in name or not self._authority.active(name):
             raise AuthenticationError(NO_TOKEN.format(name[:100]))
@@ -169,10 +181,11 @@ class Authentication:
     def issue(self, user: str) -> tuple[str, str]:
         """Returns a new ticket and CSRF token for ``user``.
 
-        Raises ``AuthenticationError`` if there is no key.
+        Raises ``AuthenticationError`` if one of the cluster's keys is missing.
         """
         now = self._clock()
-        issued = max(now, self._keys.ended.get(user, 0))  # the time may come from another node's clock
+        # The last logout may have been recorded by a node whose clock is ahead. An older ticket is invalid.
+        issued = max(now, self._keys.ended.get(user, 0))
         return user_ticket(self._keys.private, user, issued), csrf_token(self._keys.www, user, now)
 
     def challenge(self, user: str, challenge: str) -> tuple[str, str]:
@@ -192,7 +205,7 @@ class Authentication:
         return f"{random}:{csrf_token(self._keys.www, f'webauthn:{random}:{user}', self._clock())}"
 
     def key_challenge_valid(self, challenge: str, user: str) -> bool:
-        """Returns whether ``key_challenge`` issued this challenge for ``user``, and it has not expired."""
+        """Returns whether ``challenge`` was issued for ``user`` by ``key_challenge`` and is still valid."""
         random, _, token = challenge.partition(":")
         return csrf_valid(self._keys.www, f"webauthn:{random}:{user}", token, self._clock())
 
@@ -225,7 +238,10 @@ class Authentication:
         return node_ticket(self._keys.private, node, call, self._clock())
 
     def parameters_signature(self, ticket: str, parameters: Sequence[tuple[str, str]]) -> str:
-        """Returns the signature for the parameters of the call to which ``ticket`` belongs."""
+        """Returns a signature for the parameters of a call to another node.
+
+        ``ticket`` is that call's ticket.
+        """
         return parameters_signature(self._keys.private, ticket, parameters, secrets.token_hex(16))
 
     def check_parameters(
@@ -233,8 +249,9 @@ class Authentication:
     ) -> None:
         """Verify the signature of the parameters in another node's call.
 
-        With ``once``, a signature that was accepted before is refused as a replay. A call without a signature
-        is accepted unless ``needed`` is true. Raises ``AuthenticationError`` if the call is refused.
+        If ``needed`` is false, a call without a signature is accepted too. If ``once`` is true, each
+        signature is accepted only once, which prevents replays. Raises ``AuthenticationError`` if the call is
+        refused.
         """
         if not sent.parameters_signature and not needed:
             return

@@ -47,7 +47,10 @@ class AccessAuthority(Authority):
         return self._present().of(identity.name, self._clock()).permissions(path)
 
     def named_paths(self, identity: Identity) -> frozenset[str]:
-        """Returns the ACL paths on which the caller has entries, directly or through a group or pool."""
+        """Returns the paths of the caller's ACL entries, including the entries of the caller's groups.
+
+        If the caller has privileges on a pool, the paths of the pool's guests and storages are included too.
+        """
         return self._present().of(identity.name, self._clock()).named_paths()
 
     def groups(self, user: str) -> frozenset[str] | None:
@@ -62,10 +65,10 @@ def _permissions(file: File | None) -> Permissions:
 
 
 def capabilities(authority: Authority, identity: Identity) -> Mapping[str, Mapping[str, int]]:
-    """Returns the ``cap`` field of a login response.
+    """Returns the ``cap`` field of a login response, which tells the web page what the caller may do.
 
-    It maps each area in ``AREAS`` to the caller's privileges on that area's path, such as ``{"vms":
-    {"VM.Audit": 1}}``.
+    The field maps each area of the web page (see ``AREAS``) to the caller's privileges in that area. For
+    example, ``{"vms": {"VM.Audit": 1}}`` means that the caller has VM.Audit on ``/vms``.
     """
     return {
         area: {name: 1 for name in names if authority.allowed(identity, path, name)}

@@ -1,9 +1,11 @@
 """Reads, edits and writes the files of users, realms and secrets in one transaction of the store.
 
-def edit(files: Draft) -> None:
-    files.users = add_user(files.users, …)
+Typical use:
 
-await change(store, edit, who="root@pam")
+    def edit(files: Draft) -> None:
+        files.users = add_user(files.users, …)
+
+    await change(store, edit, who="root@pam")
 """
 
 from __future__ import annotations
@@ -82,11 +84,15 @@ async def change(
     path: str = "",
     also: Callable[[], Sequence[Operation]] = tuple,
 ) -> T:
-    """Apply ``edit`` to the current files and write the changed ones atomically.
+    """Apply ``edit`` to the access control files, and write the changed ones in one transaction.
 
-    Returns the result of ``edit``. ``also`` returns further store operations to commit in the same
-    transaction. With ``digest``, the change is made only if the file at ``path`` still has that SHA-1. Raises
-    the errors of ``edit`` and ``Store.transact``, and ``Conflict`` if others keep changing the same files.
+    Returns the result of ``edit``. If someone else changes the files in the meantime, ``edit`` is called
+    again with their new content. ``also`` is a function that returns further store operations for the same
+    transaction. If ``digest`` is given, the change is made only if the file at ``path`` still has this SHA-1
+    digest.
+
+    Raises ``Conflict`` if others keep changing the files. Errors from ``edit`` and ``Store.transact`` are
+    passed on.
     """
 
     def plan() -> tuple[list[Operation], list[Expect], T]:
@@ -131,7 +137,7 @@ def _text(store: Store, path: str) -> str:
 async def put_in_pool(store: Store, pool: str, vmid: int, *, who: str) -> None:
     """Add a guest to a pool.
 
-    Raises ``KvorumError`` if the pool does not exist, or the guest is in another one.
+    Raises ``KvorumError`` if the pool does not exist, or if the guest is already in a pool.
     """
 
     def edit(draft: Draft) -> None:

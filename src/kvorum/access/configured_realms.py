@@ -28,9 +28,10 @@ def find_realm(store: Store, name: str) -> DirectoryRealm | None:
 
 
 def known_as(store: Store, user: str, users: frozenset[str]) -> str:
-    """Returns the spelling that ``user`` has in ``users``, if the user's realm is case-insensitive.
+    """Returns the user id as it is spelled in ``users``, for realms that ignore case.
 
-    Returns ``user`` unchanged if the realm is case-sensitive, or unless exactly one name matches.
+    For example, ``JOE@corp`` becomes ``joe@corp``. The id is returned unchanged if its realm is
+    case-sensitive, if no name matches, or if several names match.
     """
     entry = read_realms(store).realms.get(user.rpartition("@")[2])
     if user in users or entry is None or entry.flag("case-sensitive", True):

@@ -1,7 +1,8 @@
-"""The CSRF token, which proves that a change comes from the web page and not from a form on another site.
+"""Creates and checks CSRF tokens, which prove that a request comes from our web page and not another site.
 
-It has the form ``HEXTIME:HASH``. The hash is an HMAC of the time and the user with the cluster's
-``pve-www.key``. A browser sends the ticket's cookie automatically, but never this token's header.
+A token has the form ``HEXTIME:HASH``. The hash is an HMAC of the time and the user id, and its key is the
+cluster's ``pve-www.key``. The token is sent in an HTTP header. A browser adds the cookie with the login
+ticket to requests automatically, but it never adds this header by itself.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from kvorum.access.tickets import TICKET_LIFETIME_S
 
 
 def csrf_token(secret: bytes, user: str, now: float) -> str:
-    """Returns the token for a user's changes, which is valid from ``now`` (Unix seconds)."""
+    """Returns a CSRF token for ``user``, issued at ``now`` (Unix seconds)."""
     return _token(secret, user, stamp(now))
 
 

@@ -1,7 +1,7 @@
-"""Edits of users, groups, roles, permissions and pools in user.cfg. Pure.
+"""Edits the users, groups, roles, permissions and pools in user.cfg. Pure.
 
-Each edit takes a configuration and returns a new one. If a change is impossible, the function raises an error
-that names the affected object.
+Each function takes a configuration and returns a new one. If a change is impossible, the function raises an
+error that names the affected object.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 
 def add_user(config: UserConfig, name: str, user: User, groups: Iterable[str]) -> UserConfig:
-    """Add a user with these groups."""
+    """Add a user, and make it a member of ``groups``."""
     if name in config.users:
         raise Conflict(f"user '{name}' already exists")
     return set_groups(replace(config, users={**config.users, name: user}), name, groups)
@@ -33,7 +33,7 @@ def update_user(config: UserConfig, name: str, changes: Mapping[str, object]) ->
     user = the_user(config, name)
     if name == ROOT and (changes.get("enable") is False or changes.get("expire")):
         raise ParameterError({"enable": f"'{ROOT}' can't be disabled, and can't have an expiry date"})
-    changed = replace(user, **changes)  # type: ignore[arg-type]  # the names are those of the fields
+    changed = replace(user, **changes)  # type: ignore[arg-type]  # the keys are User's fields
     return replace(config, users={**config.users, name: changed})
 
 
@@ -51,7 +51,7 @@ def remove_user(config: UserConfig, name: str) -> UserConfig:
 
 
 def set_groups(config: UserConfig, name: str, groups: Iterable[str], *, append: bool = False) -> UserConfig:
-    """Set the groups of a user, or add groups with ``append``."""
+    """Replace the groups of a user. With ``append``, the user also stays in its current groups."""
     wanted = frozenset(groups)
     for group in sorted(wanted - config.groups.keys()):
         raise ParameterError({"groups": f"no such group '{group}'"})
@@ -110,7 +110,7 @@ _FORMER = {
 def put_role(
     config: UserConfig, name: str, privileges: Iterable[str], *, new: bool, append: bool = False
 ) -> UserConfig:
-    """Create a role or set its privileges. ``append`` adds privileges."""
+    """Create a role or replace its privileges. With ``append``, the role also keeps its current ones."""
     wanted = frozenset(privileges)
     for privilege in sorted(wanted - PRIVILEGES):
         near = ", ".join(difflib.get_close_matches(privilege, PRIVILEGES, 3, 0.75))
@@ -177,8 +177,8 @@ def add_members(
 ) -> UserConfig:
     """Add guests and storages to a pool.
 
-    A guest can be in only one pool. With ``move``, a guest that is in another pool is moved; without it, such
-    a guest causes a ``Conflict``.
+    A guest can be in only one pool. If a guest is already in another pool, this raises ``Conflict``. With
+    ``move``, the guest is moved instead.
     """
     pool, added = the_pool(config, name), frozenset(vms)
     pools = dict(config.pools)
@@ -214,9 +214,9 @@ def remove_guest(config: UserConfig, vmid: int) -> UserConfig:
 
 
 def rights_on_guest(config: UserConfig, vmid: int) -> list[str]:
-    """Describe the guest's ACL entries (on ``/vms/VMID`` or below) and its pool membership.
+    """Returns a phrase for each ACL entry on ``/vms/VMID`` or below, and one for the guest's pool.
 
-    Returns a list of phrases such as "joe@pve has PVEVMUser" or "it is in pool 'web'".
+    Examples are "joe@pve has PVEVMUser" and "it is in pool 'web'".
     """
     grants = [f"{grant.who} has {grant.role}" for grant in sorted(config.grants) if _is_on_guest(grant, vmid)]
     return grants + [

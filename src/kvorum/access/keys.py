@@ -1,7 +1,7 @@
 """Reads the cluster's keys from the store, and caches them in parsed form.
 
-The cache is keyed by a file's content, not by its version. A node that joins or leaves a cluster gets another
-store, in which the version numbers start again.
+The cache detects a change by comparing a file's content, because version numbers can repeat. When a node
+joins or leaves a cluster, it gets a new store, and the version numbers start again.
 """
 
 from __future__ import annotations
@@ -61,7 +61,10 @@ class Keys:
 
     @property
     def generation(self) -> tuple[bytes, bytes]:
-        """The contents of the two public key files. Callers compare this value to detect a key change."""
+        """The contents of the current and previous public key files.
+
+        Callers use this to detect a key change.
+        """
         present, previous = self._store.read(PUBLIC), self._store.read(PREVIOUS)
         return (present.data if present else b"", previous.data if previous else b"")
 
@@ -79,7 +82,7 @@ class Keys:
 
     @property
     def ended(self) -> Mapping[str, int]:
-        """Maps user ids to the Unix time when their sessions were last ended. Older tickets are invalid."""
+        """The Unix time at which each user was last logged out everywhere. Older tickets are invalid."""
         return self._ended.of(self._store.read(sessions.FILE))
 
     def may_call(self, node: str, call: NodeCall) -> bool:

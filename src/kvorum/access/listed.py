@@ -8,7 +8,10 @@ from kvorum.store import Store
 
 _CONFIGURATION = "corosync.conf"
 _ASKED_BY_OLD_NAME = ("GET", "/kvorum/cluster/configuration")
-"""The call through which a node learns its new name. It is accepted under the node's old name."""
+"""The call with which a renamed node learns its new name.
+
+The node still signs this call with its old name, so the call is accepted even from an unlisted node.
+"""
 
 
 def may_call(store: Store, node: str, call: NodeCall) -> bool:
@@ -19,7 +22,7 @@ def may_call(store: Store, node: str, call: NodeCall) -> bool:
 def is_listed(store: Store, node: str) -> bool:
     """Returns whether ``node`` is a cluster member or is listed in corosync.conf.
 
-    corosync.conf may already list a node that the store's membership does not show yet.
+    Both are checked because a new node can appear in corosync.conf before the store reports it as a member.
     """
     if any(member.name == node for member in store.membership.members):
         return True

@@ -1,4 +1,4 @@
-"""Maps a client's address to the network by which its login attempts are counted."""
+"""Maps a client's address to its network, so that failed logins can be counted per network."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The realms, which check users' passwords. The suffix of a user id (``name@realm``) selects the realm."""
+"""Defines the realms, which check passwords. The suffix of a user id (``name@realm``) selects the realm."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ class PamRealm(Realm):
     async def change_password(self, user: str, password: str, who: str) -> None:
         """Set the user's Linux password with chpasswd(8), on this node only.
 
-        PAM is not used, because its bindings can only check a password.
+        PAM is not called directly, because its Python bindings can check passwords but not set them.
         """
         if not user or any(ord(c) < 32 or c == ":" for c in user) or any(ord(c) < 32 for c in password):
             raise KvorumError("user name and password must not contain control characters")
@@ -185,7 +185,7 @@ def _nobodys_hash() -> str:
 
 
 class GeneratedPassword(Realm):
-    """A realm with a single user and a generated password, for ``kvorum serve`` without root.
+    """A realm with one user and a generated password. ``kvorum serve`` uses it when not running as root.
 
     This realm replaces PAM, so the person who started the server logs in as ``root@pam``.
     """
@@ -222,9 +222,10 @@ def stored_password(file: Path) -> str:
 
 
 class Realms:
-    """The realms of this node, the default one first.
+    """The realms that can check passwords on this node.
 
-    ``find`` looks up a realm that an administrator has added, by its name.
+    ``realms`` are the built-in realms, with the default realm first. ``find`` is a function that looks up any
+    other realm by name, such as an LDAP realm that an administrator has added.
     """
 
     def __init__(

@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 
 FAILURE = "authentication failure"
 WINDOW = 1
-"""The number of time steps by which a TOTP generator's clock may differ from this node's."""
+"""The tolerated clock difference between a TOTP generator and this node, in time steps (usually 30 s)."""
 FAILURES_UNTIL_LOCKED = 8
 RECOVERY_KEYS = 10
 _LOW = 3
@@ -60,9 +60,12 @@ class SecondFactor:
     async def check(self, user: str, kind: str, answer: str, asked: str = "") -> None:
         """Verify the answer for a second factor, and record that it was used.
 
-        ``asked`` is the challenge of this login. A TOTP code or a security key's answer is accepted only once
-        in the whole cluster; without quorum, it is accepted once on each node. Raises ``AuthenticationError``
-        for a wrong answer, and ``NoQuorum`` if the use of a recovery key can't be recorded.
+        ``kind`` is ``totp``, ``webauthn`` or ``recovery``. ``asked`` is the challenge that was issued for
+        this login.
+
+        Each answer is accepted only once in the whole cluster. Without quorum, its use can't be written to
+        tfa.cfg. A TOTP code or a security key's answer is then accepted once on each node, but a recovery key
+        is refused with ``NoQuorum``. A wrong answer raises ``AuthenticationError``.
         """
         factors = read_factors(self._store).of(user)
         after = self._taken(user, factors, kind, answer, asked)
@@ -123,7 +126,7 @@ class SecondFactor:
             self._used[user, factor.id] = factor.last_count
 
     async def _count_failure(self, user: str, kind: str) -> None:
-        """Lock a user's one-time passwords after too many wrong ones in a row."""
+        """Count a wrong TOTP code, and lock the user's one-time passwords after too many in a row."""
         if kind != "totp":
             return
         if len(self._failures) > _MAX_REMEMBERED:
@@ -146,7 +149,7 @@ class SecondFactor:
 
 
 def _challenge_for_keys(asked: str) -> str | None:
-    """Returns the WebAuthn challenge within a login's challenge, or ``None`` if it has none."""
+    """Returns the WebAuthn part of the second-factor challenge ``asked``, or ``None`` if there is none."""
     try:
         challenge = json.loads(asked)["webauthn"]["publicKey"]["challenge"]
     except (ValueError, LookupError, TypeError):
@@ -157,7 +160,8 @@ def _challenge_for_keys(asked: str) -> str | None:
 def matching_count(factor: TotpFactor, answer: str, now: float, last: int) -> int | None:
     """Returns the TOTP time step for which ``answer`` is the right code.
 
-    Returns ``None`` if the code is wrong, or if its step is not later than ``last``, the last step used.
+    ``last`` is the step of the last accepted code, and only later steps can match. Returns ``None`` if no
+    step matches.
     """
     generator = read_uri(factor.uri)
     if generator is None or not answer.isascii() or not answer.isdigit():

@@ -1,7 +1,7 @@
 """Ends the sessions of users: all their existing tickets become invalid, on every node.
 
-The file ``sessions.json`` contains the times at which sessions were ended (Unix seconds). An entry is kept
-until all older tickets have expired:
+The file ``sessions.json`` records when each user's sessions were ended, in Unix seconds. Tickets issued
+before that time are refused. An entry is kept until all those tickets have expired. For example:
 
     {"joe@pve": 1764309600}
 """
@@ -22,7 +22,7 @@ _ATTEMPTS = 5
 
 
 def read(file: File | None) -> Mapping[str, int]:
-    """Maps user ids to the Unix time when their sessions were ended. Empty if the file is invalid."""
+    """Returns the Unix time at which each user's sessions were ended. An invalid file counts as empty."""
     try:
         return msgspec.json.decode(file.data, type=dict[str, int]) if file is not None else {}
     except msgspec.MsgspecError:

@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.asymmetric import padding, rsa
 from kvorum.core.errors import AuthenticationError
 
 CLOCK_TOLERANCE_S = 300
-"""The maximum clock skew at which nodes accept each other's statements, in seconds."""
+"""The tolerated difference between the nodes' clocks when a signed timestamp is checked, in seconds."""
 
 Clock = Callable[[], float]
 """A function that returns the current time in Unix seconds."""
@@ -49,9 +49,10 @@ def public_key(pem: bytes) -> rsa.RSAPublicKey:
 
 
 def sign(key: rsa.RSAPrivateKey, text: str, about: str = "") -> str:
-    """Sign a statement.
+    """Returns ``text`` with its signature, as ``TEXT::BASE64``.
 
-    The signature also covers ``about``, which is not included in the result. The verifier must supply it.
+    ``about`` is additional context, such as a user id. It is signed together with the text, but does not
+    appear in the result. So the verifier must pass the same value to ``verified``.
     """
     return f"{text}::{base64.b64encode(signature(key, text, about)).decode()}"
 

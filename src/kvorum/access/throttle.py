@@ -1,9 +1,12 @@
-"""Slows down attempts to guess passwords: each failure for an address and user doubles the next delay.
+"""Slows down password guessing by delaying logins after failed attempts.
 
-Attempts for the same address and user are handled one after another. If too many are waiting, for this pair
-or in total, further ones are refused at once. All IPv6 addresses of a /64 network count as one address. A
-user's failures are also summed over all addresses, which slows down an attacker with many addresses without
-locking the user out. The number of counters is limited; the least recently used are dropped first.
+Failures are counted for each pair of client address and user, and each failure doubles the pair's delay, up
+to 10 seconds. All IPv6 addresses of a /64 network count as one address. Each user also has a counter for the
+failures from all addresses. It slows down an attacker with many addresses, but never locks the user out.
+
+The attempts of one pair are handled one after another. A new attempt is refused at once if 8 attempts of the
+same pair are already waiting, or 256 attempts in total. The number of counters is limited too, and the least
+recently used counter is dropped first.
 """
 
 from __future__ import annotations
@@ -25,14 +28,17 @@ MAX_ENTRIES = 10_000
 MAX_WAITING = 8
 MAX_WAITING_IN_ALL = 256
 FAILURES_AS_ONE = 16
-"""The number of a user's failures across all addresses that count as one failure from a single address."""
+"""How many of a user's failures from any address weigh as much as one from the client's own address.
+
+For example, 32 failures from other addresses cause the same delay as 2 failures from the client's address.
+"""
 
 
 _EVERYWHERE = "everywhere"
 
 
 def delay_s(failures: int) -> float:
-    """Returns the delay of the next answer after this number of consecutive failures, in seconds."""
+    """Returns the delay in seconds for a login attempt that follows ``failures`` failed attempts in a row."""
     return 0.0 if failures == 0 else min(FIRST_DELAY_S * 2.0 ** min(failures - 1, 16), LONGEST_DELAY_S)
 
 

@@ -1,4 +1,4 @@
-"""The tickets of users, consoles and nodes, which are signed statements.
+"""Issues and checks the tickets of users, consoles and nodes. Each ticket is a signed string.
 
     PVE:USER@REALM:HEXTIME::SIGNATURE     a login, for two hours
     PVE:!tfa!CHALLENGE:HEXTIME::SIGNATURE the password was right, and a second factor is still needed
@@ -7,19 +7,21 @@
     node:FROM:TO:CALL:HEXTIME::SIGNATURE  one call from a node's root daemon, for a minute
     parameters:NUMBER::SIGNATURE          the parameters of that call, once
 
-The challenge is percent-encoded JSON. The signature of a challenge also covers its user, and that of a
-console ticket its user and path. These values are not part of the ticket's text.
+``CHALLENGE`` is percent-encoded JSON. Some signatures also cover values that don't appear in the ticket's
+text. A challenge ticket's signature covers the user. A console ticket's signature covers the user and the ACL
+path of the node or guest.
 
-A node's ticket is valid for one verb and path at one node. So a compromised front end can't use the tickets
-that pass through it for anything else. The parameters of the call are signed separately, together with the
-ticket and a nonce (``NUMBER``), so that they can't be replaced or replayed.
+A node's ticket is valid for only one HTTP verb and path on one target node. So a compromised pveproxy can't
+use the tickets that pass through it for other calls. The call's parameters have a separate signature, which
+also covers the ticket and a nonce (``NUMBER``). So the parameters can't be replaced or replayed.
 
-A SPICE ticket is sent as a host name, which clients convert to lower case and GLib limits to 1,021
-characters. Its signature is therefore encoded in base32, which is case-insensitive. The ticket only lets the
-client through the proxies. The guest's node knows the session's user and checks the password.
+A SPICE client sends its ticket in place of a host name. Clients convert host names to lower case, and GLib
+limits them to 1,021 characters. The signature is therefore encoded in base32, which is case-insensitive. The
+ticket only lets the client through the proxies. The guest's node knows the session's user and checks the
+session's password.
 
-To allow for clock skew, every ticket is accepted up to ``CLOCK_TOLERANCE_S`` before its issue time. SPICE and
-node tickets are also accepted for that long after they expire.
+To allow for clock skew, every ticket is accepted up to ``CLOCK_TOLERANCE_S`` seconds before its issue time.
+SPICE and node tickets are also accepted for the same number of seconds after they expire.
 """
 
 from __future__ import annotations
@@ -64,9 +66,10 @@ class Login(NamedTuple):
     """The time when the ticket was issued, in Unix seconds."""
 
     def valid(self, now: float) -> bool:
-        """Returns whether the ticket is valid at ``now`` (Unix seconds): neither expired nor issued later.
+        """Returns whether the ticket is valid at ``now`` (Unix seconds).
 
-        An issue time up to ``CLOCK_TOLERANCE_S`` in the future is tolerated.
+        A ticket is invalid if it has expired, or if its issue time is more than ``CLOCK_TOLERANCE_S`` in the
+        future.
         """
         return -CLOCK_TOLERANCE_S <= now - self.issued <= TICKET_LIFETIME_S
 
@@ -123,7 +126,7 @@ class SpiceTicket:
 
 
 def spice_ticket(key: rsa.RSAPrivateKey, ticket: SpiceTicket, now: float) -> str:
-    """Returns the ticket of a SPICE session as a host name, issued at ``now`` in Unix seconds."""
+    """Returns a SPICE ticket that is issued at ``now`` (Unix seconds), in the form of a host name."""
     text = f"{PREFIX}:{stamp(now).lower()}:{ticket.vmid}:{ticket.node.lower()}:{ticket.session}"
     return f"{text}:{base64.b32encode(signature(key, text)).decode().rstrip('=').lower()}"
 
@@ -165,9 +168,10 @@ def node_ticket(key: rsa.RSAPrivateKey, node: str, call: NodeCall, now: float) -
 def parameters_signature(
     key: rsa.RSAPrivateKey, ticket: str, parameters: Sequence[tuple[str, str]], number: str
 ) -> str:
-    """Returns the signature for the parameters of the call that ``ticket`` is for.
+    """Returns a signature for the parameters of a call to another node.
 
-    ``number`` is a nonce, by which the receiver detects a replay.
+    ``ticket`` is the node's ticket for that call. ``number`` is a nonce, which lets the receiver detect a
+    replay.
     """
     return sign(key, f"parameters:{number}", f"{ticket}\0{_digest(parameters)}")
 
@@ -175,9 +179,10 @@ def parameters_signature(
 def parameters_number(
     keys: Sequence[rsa.RSAPublicKey], word: str, ticket: str, parameters: Sequence[tuple[str, str]]
 ) -> str | None:
-    """Returns the nonce in a ``parameters_signature``, or ``None`` if it is not valid for this call.
+    """Verify the signature of a call's parameters, and return the signature's nonce.
 
-    The signature must match both ``ticket`` and ``parameters``.
+    ``word`` is the signature, as made by ``parameters_signature``. Returns ``None`` if the signature was not
+    made for this ``ticket`` and these ``parameters``.
     """
     statement = verified(keys, word, f"{ticket}\0{_digest(parameters)}") or ""
     prefix, _, number = statement.partition(":")
@@ -189,7 +194,7 @@ def _digest(parameters: Sequence[tuple[str, str]]) -> str:
 
 
 def ticket_node(keys: Sequence[rsa.RSAPublicKey], ticket: str, call: NodeCall, now: float) -> str | None:
-    """Returns the node that issued this ticket for exactly this call, or ``None`` if it is not valid."""
+    """Returns the node that issued ``ticket``, or ``None`` if the ticket is not valid for ``call``."""
     statement = verified(keys, ticket)
     parts = statement.split(":") if statement else []
     if len(parts) != 5 or parts[0] != "node" or parts[2:4] != [call.to, call.digest]:
@@ -214,7 +219,7 @@ def node_ticket_trouble(keys: Sequence[rsa.RSAPublicKey], ticket: str, now: floa
 def _counts(issued: str, now: float, until_s: float) -> bool:
     """Returns whether the timestamp ``issued`` is at most ``until_s`` seconds old.
 
-    A timestamp more than ``CLOCK_TOLERANCE_S`` in the future is refused too.
+    The result is also false if the timestamp is more than ``CLOCK_TOLERANCE_S`` in the future.
     """
     age = age_s(issued, now)
     return age is not None and -CLOCK_TOLERANCE_S <= age <= until_s

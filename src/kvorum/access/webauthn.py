@@ -1,10 +1,12 @@
-"""Security keys and passkeys as second factors (WebAuthn), with Yubico's fido2.
+"""Registers and checks security keys and passkeys (WebAuthn), using Yubico's fido2 library.
 
-The browser binds each key to a domain: the relying party's id, ``webauthn: id=…`` in datacenter.cfg. A key
-signs a challenge of this cluster together with the address of the page, so another site can't use the answer.
+The browser binds each key to a domain, which WebAuthn calls the relying party id. It is set with ``webauthn:
+id=…`` in datacenter.cfg. To answer a challenge, a key signs it together with the address of the web page. So
+an answer that was given to another site is useless here.
 
-The challenge for a new key is signed with the cluster's secret for CSRF tokens, and the one for a login is
-part of the login's ticket. So nothing is stored until a key has answered, and any node can check the answer.
+Pending challenges are not stored, because the client sends them back and any node can verify them. The
+challenge for registering a key is signed with the cluster's secret for CSRF tokens. The challenge for a login
+is part of the signed challenge ticket.
 """
 
 from __future__ import annotations
@@ -44,7 +46,7 @@ class RelyingParty:
     """The site that keys are registered for."""
 
     id: str
-    """The site's domain, without a port. With ``subdomains``, its subdomains belong to the site too."""
+    """The site's domain, without a port. If ``subdomains`` is true, the site includes all its subdomains."""
     name: str
     origin: str = ""
     subdomains: bool = True
@@ -140,7 +142,7 @@ def new_key(
 
 
 def request_options(party: RelyingParty, keys: Sequence[SecurityKey]) -> dict[str, Any] | None:
-    """Returns the argument of ``navigator.credentials.get`` as JSON, or ``None`` without a usable key."""
+    """Returns the argument of ``navigator.credentials.get`` as JSON, or ``None`` if no key is usable."""
     from fido2.webauthn import UserVerificationRequirement
 
     credentials = _credentials([key for key in keys if key.enable])
@@ -157,10 +159,14 @@ def request_options(party: RelyingParty, keys: Sequence[SecurityKey]) -> dict[st
 def used_key(
     party: RelyingParty, keys: Sequence[SecurityKey], challenge: str, answer: str
 ) -> SecurityKey | None:
-    """Returns the key that answered a login's challenge, with its use recorded, or ``None`` if none did.
+    """Verify a security key's answer to a login challenge, and return that key.
 
-    ``challenge`` is in base64, as in ``request_options``. A key whose signature counter did not increase may
-    have been cloned and is refused, unless its counter is always 0.
+    The returned key has the new signature counter, and lists the challenge as answered. ``challenge`` is in
+    base64, as in ``request_options``.
+
+    Returns ``None`` if the answer is wrong or was used before. The answer is also refused if the key's
+    counter has not increased, because the key may have been cloned. Keys that always send 0 as their counter
+    are exempt from this rule.
     """
     from fido2.webauthn import AuthenticationResponse
 
@@ -186,7 +192,8 @@ def _credentials(keys: Sequence[SecurityKey]) -> list[AttestedCredentialData]:
 def _credential(key: SecurityKey) -> AttestedCredentialData | None:
     """Returns the key's credential data, or ``None`` if the data is missing or damaged.
 
-    That happens if another product registered the key, or if tfa.cfg was edited by hand.
+    The data is missing if another product registered the key. It can be damaged if tfa.cfg was edited by
+    hand.
     """
     from fido2.webauthn import AttestedCredentialData
 

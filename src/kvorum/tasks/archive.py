@@ -1,8 +1,8 @@
-"""The tasks of this node on disk: ``log/tasks/{active,index,index.1}`` and one log file for each task.
+"""Stores this node's task lists and task logs on disk, in ``log/tasks``.
 
-A task's log is in a subdirectory named after the last hexadecimal digit of the task's start time. ``active``
-lists the running tasks. ``index`` has a line for each task that has ended, and becomes ``index.1`` when it is
-full.
+The file ``active`` lists the running tasks. The file ``index`` has a line for each task that has ended, and
+is renamed to ``index.1`` when it is full. Each task also has a log file. The logs are spread over the
+subdirectories ``0`` to ``F``, by the last hexadecimal digit of the task's start time.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class Archive:
         return self.directory / f"{upid.starttime & 15:X}" / str(upid)
 
     def active(self) -> list[TaskRecord]:
-        """Returns the tasks that were running when the file was last written."""
+        """Returns the tasks in the file ``active``, which were running when that file was last written."""
         return list(_records(self.directory / "active"))
 
     def write_active(self, running: Iterable[TaskRecord]) -> None:
@@ -66,7 +66,7 @@ class Archive:
             index.replace(self.directory / "index.1")
 
     def ended(self) -> Iterator[TaskRecord]:
-        """Yields the ended tasks that are still listed, the latest first."""
+        """Yields the tasks in ``index`` and ``index.1``, starting with the one that ended last."""
         for name in ("index", "index.1"):
             yield from reversed(list(_records(self.directory / name)))
 
@@ -84,8 +84,8 @@ class Archive:
     def log_lines(self, upid: Upid) -> list[str] | None:
         """Returns the complete lines of a task's log, or ``None`` if there is no such log.
 
-        An incomplete last line is left out: clients continue by line number, and would miss the rest of that
-        line.
+        An incomplete last line is left out. A client that got it would ask for the next line number, and so
+        would never see the rest of the line.
         """
         try:
             text = self.log_file(upid).read_text(encoding="utf-8", errors="replace")

@@ -1,4 +1,7 @@
-"""The tasks of all nodes. Each node publishes its running and latest tasks, in memory only."""
+"""Provides the cluster-wide task list.
+
+Each node publishes its running and recently ended tasks through the store, which keeps them in memory only.
+"""
 
 from __future__ import annotations
 
@@ -19,11 +22,11 @@ REPEAT_S = 20.0
 TTL_S = 30 * 86400.0
 """Seconds for which an offline node's tasks stay in the list. The store keeps them in memory only."""
 SETTLE_S = 0.05
-"""Seconds for which changes are gathered before they are published."""
+"""Seconds to wait after a change, so that several changes are published together."""
 
 
 class TaskNews:
-    """Publishes this node's latest tasks when they change, and again before the values expire."""
+    """Publishes this node's latest tasks whenever they change, and at least every ``REPEAT_S`` seconds."""
 
     def __init__(self, store: Store, runner: TaskRunner, changed: asyncio.Event) -> None:
         self._store = store
@@ -48,9 +51,9 @@ class TaskNews:
 
 
 def cluster_rows(store: Store) -> list[TaskRow]:
-    """Returns the tasks of all nodes, newest first, including nodes that are offline.
+    """Returns the recent tasks of all nodes, newest first.
 
-    Running tasks of an offline node are shown as ended with an unknown result.
+    Offline nodes are included. Their running tasks are shown as ended with an unknown result.
     """
     rows: list[TaskRow] = []
     online = store.membership.online

@@ -1,8 +1,7 @@
-"""Console sessions. Each is a task that waits for its websocket and then uses it.
+"""Manages console sessions. Each is a task that waits for a client's websocket and then serves it.
 
-A console has a number from 5900 to 5999, and belongs to the user who requested it and to the object that it
-shows. Nothing listens on that port: the number only identifies the console, since existing clients expect
-one.
+A console belongs to the user who requested it, and shows one node or guest. It is identified by a "port"
+number from 5900 to 5999, because existing clients expect a port. Nothing listens on that port.
 """
 
 from __future__ import annotations
@@ -25,8 +24,10 @@ COME_TIMEOUT_S = 40.0
 """Seconds for which a console waits for its websocket."""
 
 Talk: TypeAlias = Callable[[WebSocket], Awaitable[str]]
-"""A function that runs a console over its websocket. It returns why the console ended, or "" if the client
-has disconnected."""
+"""A function that runs a console over its websocket.
+
+It returns the reason why the console ended, or "" if the client has disconnected.
+"""
 
 
 class SocketQuestion(Parameters):
@@ -51,18 +52,23 @@ class Wanted:
 
     path: str
     """The ACL path of the node or guest that the console shows, such as ``/nodes/n1`` or ``/vms/100``.
-    Tickets contain it, too."""
+
+    The console's ticket is valid only for this path.
+    """
     talk: Talk
     task: str = "vncproxy"
     id: str = ""
-    """The id in the task's UPID."""
+    """The ``id`` field of the task's UPID: the guest's VMID, or "" for a node's console."""
     greets: bool = True
-    """Whether the client first sends ``USER:TICKET`` and gets ``OK``, like the clients of terminals."""
+    """Whether the connection starts with a handshake, as terminal clients expect.
+
+    In the handshake, the client sends ``USER:TICKET`` and the server answers ``OK``.
+    """
 
 
 @dataclass(eq=False, slots=True)
 class Console:
-    """One console, from its request to its end."""
+    """One console session. It exists from the moment a user requests it, before any client has connected."""
 
     port: int
     user: str
@@ -81,7 +87,7 @@ class Consoles:
         self._open: dict[int, Console] = {}
 
     def reserve(self, user: str, wanted: Wanted) -> Console:
-        """Reserves a port number and returns a new console. Raises ``KvorumError`` if too many are open."""
+        """Reserve a port number and return a new console. Raises ``KvorumError`` if too many are open."""
         for port in PORTS:
             if port not in self._open:
                 self._open[port] = Console(port, user, wanted)
@@ -89,21 +95,25 @@ class Consoles:
         raise KvorumError(f"{len(PORTS)} consoles are open on this node, which is the limit; close some")
 
     def find(self, port: int, user: str, path: str) -> Console:
-        """Returns the console that waits for this user. Raises ``KvorumError`` if there is none."""
+        """Returns the console on ``port``.
+
+        Raises ``KvorumError`` unless the console was requested by ``user`` for ``path`` and is still waiting
+        for its client.
+        """
         console = self._open.get(port)
         if console is None or (console.user, console.wanted.path) != (user, path) or console.came.done():
             raise KvorumError(f"no console is waiting on port {port} for '{user}'; open a new one")
         return console
 
     def release(self, console: Console, reason: str = "") -> None:
-        """Close a console. Its client gets the reason."""
+        """Close a console and free its port number. ``reason`` is sent to the client."""
         self._open.pop(console.port, None)
         console.came.cancel()
         if not console.ended.done():
             console.ended.set_result(reason)
 
     async def serve(self, console: Console, log: TaskLog) -> None:
-        """Wait for the console's websocket and run the console. This is the work of its task."""
+        """Wait for the client's websocket, then run the console. This is the body of the console's task."""
         reason = ""
         try:
             log.line(f"waiting for a client on port {console.port}")
@@ -141,7 +151,7 @@ def offer(ctx: Context, wanted: Wanted) -> ConsoleOffer:
 def taken(ctx: Context, question: SocketQuestion, path: str) -> Conversation:
     """Returns the function that connects the caller's websocket to a console.
 
-    Raises ``AuthenticationError`` for a ticket that is too old, or is for another user or object, and
+    Raises ``AuthenticationError`` if the ticket has expired or was issued for another user or path. Raises
     ``KvorumError`` if there is no such console.
     """
     user, authentication = ctx.identity.name, ctx.service(Authentication)

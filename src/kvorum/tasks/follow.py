@@ -1,4 +1,4 @@
-"""Follows a task's log: yields its lines, progress and end as soon as they exist."""
+"""Follows a task's log, and reports new lines, progress and the task's end as they happen."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from kvorum.tasks.record import TaskRecord
 
 READ_BYTES = 128 << 10
 SETTLE_S = 0.02
-"""Seconds for which lines are gathered before they are read."""
+"""Seconds to wait after the log has grown, so that several lines are read together."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,9 +43,10 @@ News: TypeAlias = LogLine | LogProgress | LogEnd
 
 
 class Follower:
-    """One reader of one log.
+    """Follows one task's log for one client.
 
-    ``state`` returns the task's record and, while the task runs, an event that is set at its next change.
+    ``state`` is a function that returns the task's record and an ``asyncio.Event``. The event is set at the
+    task's next change. Once the task has ended, ``state`` returns ``None`` instead of an event.
     """
 
     def __init__(
@@ -54,7 +55,10 @@ class Follower:
         state: Callable[[], tuple[TaskRecord, asyncio.Event | None]],
         unsaved: Callable[[], Sequence[str]] = tuple,
     ) -> None:
-        """``unsaved`` returns the newest lines, which are only in memory while the file is unwritable."""
+        """Start at the beginning of ``file``.
+
+        ``unsaved`` is a function that returns the lines that could not be written to the file yet.
+        """
         self._file = file
         self._state = state
         self._unsaved = unsaved
@@ -62,7 +66,7 @@ class Follower:
         self._number = 0
         """The number of lines read from the file."""
         self._told = 0
-        """The number of the last line that was returned."""
+        """The line number up to which the client has the log."""
         self._progress: LogProgress | None = None
         self._torn = b""
 

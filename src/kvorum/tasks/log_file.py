@@ -1,4 +1,4 @@
-"""The log of a running task.
+"""Writes the log of a running task.
 
 If the log file can't be written, the task continues. New lines are then kept in memory, where readers can see
 them, and are copied to the system journal. They are appended to the file as soon as it is writable again.
@@ -19,16 +19,19 @@ from kvorum.core.whole_lines import append, open_log
 log = logging.getLogger(__name__)
 
 MAX_BYTES = 32 << 20
-"""The maximum size of a log. Further lines are dropped with a note, except for the final status line."""
+"""The maximum size of a log.
+
+At this size, a note is written and further lines are dropped. The final status line is still written.
+"""
 MOST_UNSAVED = 2000
 """The maximum number of lines that wait in memory while the log file can't be written.
 
-Older lines remain only in the system journal.
+If more lines arrive, the oldest are dropped from memory and remain only in the system journal.
 """
 
 
 class TaskLogFile:
-    """Writes the ``TaskLog`` to a file. Readers see each line as soon as ``line`` returns."""
+    """A ``TaskLog`` that writes to a file. Readers see each line as soon as ``line`` returns."""
 
     def __init__(
         self,
@@ -58,7 +61,7 @@ class TaskLogFile:
 
     @property
     def unsaved(self) -> tuple[str, ...]:
-        """The lines that are missing in the file, because it can't be written."""
+        """The lines that are waiting in memory because the file can't be written."""
         return tuple(self._unsaved)
 
     def line(self, text: str) -> None:

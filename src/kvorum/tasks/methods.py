@@ -83,7 +83,7 @@ class LogLine(TypedDict):
 
 
 class LogEntry(TypedDict):
-    """One entry of the cluster log. ``pri`` is the severity of syslog."""
+    """One entry of the cluster log. ``pri`` is its syslog severity."""
 
     id: str
     uid: int
@@ -177,7 +177,7 @@ async def node_tasks(ctx: Context, p: TaskList) -> Page[TaskRow]:
 
 @method("GET", "/nodes/{node}/tasks/{upid}", permission=LoggedIn())
 async def task_index(ctx: Context, p: TaskPath) -> list[dict[str, str]]:
-    """Index of a task."""
+    """List the subpaths of a task."""
     return [{"name": "log"}, {"name": "status"}]
 
 

@@ -1,4 +1,4 @@
-"""Reads the start time of a process. Unlike the pid alone, pid and start time identify a process."""
+"""Reads the start time of a process. Pids are reused, but pid and start time together are unique."""
 
 from __future__ import annotations
 
@@ -6,7 +6,10 @@ from pathlib import Path
 
 
 def start_ticks(pid: int) -> int | None:
-    """Returns the process's start in clock ticks since boot (proc_pid_stat(5)), or ``None`` if it is gone."""
+    """Returns when a process started, in clock ticks since boot (see proc_pid_stat(5)).
+
+    Returns ``None`` if the process does not exist.
+    """
     try:
         stat = Path(f"/proc/{pid}/stat").read_bytes()
     except OSError:

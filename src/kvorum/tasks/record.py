@@ -1,4 +1,4 @@
-"""The record of a task, its format in the lists on disk, and the filters of the API."""
+"""Defines the record of a task, its formats on disk and in the API, and the filter for task lists."""
 
 from __future__ import annotations
 
@@ -15,7 +15,11 @@ UNKNOWN = "unknown: "
 
 @dataclass(frozen=True, slots=True)
 class TaskRecord:
-    """A task. It is running while ``endtime`` is ``None``; otherwise ``status`` is ``OK`` or the error."""
+    """The state of a task.
+
+    ``endtime`` is ``None`` while the task runs. After its end, ``status`` is ``OK``, ``WARNINGS: COUNT`` or
+    an error message.
+    """
 
     upid: Upid
     endtime: int | None = None
@@ -30,7 +34,7 @@ class TaskRecord:
         return self.status == OK or self.status.startswith("WARNINGS: ")
 
     def ended(self, endtime: int, status: str) -> TaskRecord:
-        """Returns the record of this task after its end."""
+        """Returns a copy of this record that is marked as ended."""
         return replace(
             self, endtime=endtime, status=one_line(status) or "unknown error", progress=None, doing=""
         )
@@ -43,7 +47,10 @@ class TaskRecord:
 
     @classmethod
     def parse(cls, line: str) -> TaskRecord | None:
-        """Parse a line of ``index`` or ``active``. Returns ``None`` for an invalid or incomplete line."""
+        """Parse a line of ``index`` or ``active``.
+
+        Returns ``None`` if the UPID or the end time is invalid.
+        """
         name, _, rest = line.strip().partition(" ")
         end, _, status = rest.partition(" ")
         try:
@@ -71,7 +78,7 @@ class TaskRow(TypedDict):
 
 
 def row(record: TaskRecord) -> TaskRow:
-    """Returns a task's row for lists."""
+    """Convert a task's record to a row of the API's task lists."""
     upid = record.upid
     user, _, token = upid.user.partition("!")
     shown = TaskRow(
@@ -93,7 +100,7 @@ def row(record: TaskRecord) -> TaskRow:
 
 
 def record_of(shown: TaskRow) -> TaskRecord:
-    """Returns the record for a row of a list."""
+    """Convert a row of the API's task lists back to a record."""
     return TaskRecord(Upid.parse(shown["upid"]), shown.get("endtime"), shown.get("status", ""))
 
 
@@ -150,6 +157,9 @@ def newest_first(records: Iterable[TaskRecord]) -> list[TaskRecord]:
 
 
 def one_line(text: str) -> str:
-    """Returns the first line of a text for the index, without control characters and trailing blanks."""
+    """Returns the first line of a text, so that it can be stored in the task index.
+
+    The line is stripped and cut to 1,000 characters. Unprintable characters become "?".
+    """
     lines = text.strip().splitlines()
     return "".join(c if c.isprintable() else "?" for c in lines[0])[:1000].rstrip() if lines else ""

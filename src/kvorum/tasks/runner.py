@@ -37,7 +37,10 @@ class _Running:
     asked: Callable[[Identity], None] | None = None
     done: asyncio.Event = field(default_factory=asyncio.Event)
     grown: asyncio.Event = field(default_factory=asyncio.Event)
-    """Wakes the readers of the log at the next line, progress report or end. Each event is used only once."""
+    """An event that wakes the log's readers at the task's next line, progress report or end.
+
+    The event is never cleared. It is replaced by a new one instead.
+    """
     stopped_by: str = ""
 
     def stop(self, by: str) -> None:
@@ -50,9 +53,9 @@ class _Running:
 class TaskRunner:
     """Starts, stops and records the tasks of this daemon.
 
-    ``node`` returns the node's current name, which can change. ``changed`` is called whenever a task starts
-    or ends. ``note`` writes an entry to the cluster log. Its arguments are the user, the message, and a flag
-    that is false for a failure.
+    ``node`` is a function that returns the node's name, because the name can change. ``changed`` is called
+    whenever a task starts or ends. ``note(user, message, ok)`` writes an entry to the cluster log, where
+    ``ok`` is false for a failure.
     """
 
     def __init__(
@@ -72,12 +75,15 @@ class TaskRunner:
         self._running: dict[Upid, _Running] = {}
         self._recent: list[TaskRecord] = []
         self._unsaved: dict[Upid, tuple[str, ...]] = {}
-        """The log lines of recently ended tasks that could not be written to their files, by UPID."""
+        """The log lines that could not be written to disk, by UPID. Only recently ended tasks are kept."""
         self._refused = ""
-        """The last reported reason why logs can't be written."""
+        """The disk error that was reported last. It is kept to avoid reporting the same error again."""
 
     def recover(self) -> None:
-        """Record the end of tasks that an earlier daemon left running, and load the latest ended ones."""
+        """Load the most recent tasks from disk when the daemon starts.
+
+        Tasks that were still running when the previous daemon exited are first recorded as ended.
+        """
         with self._disk_may_refuse():
             self._archive.prepare()
         for record in self._archive.active():
@@ -126,9 +132,10 @@ class TaskRunner:
         return str(upid)
 
     async def wait(self, upid: str, timeout: float | None = None) -> TaskRecord:
-        """Wait for the end of a task and return its record. ``timeout`` is in seconds.
+        """Wait for the end of a task and return its record.
 
-        Raises ``DeadlineExceeded`` (the task continues), and ``KvorumError`` if the task does not exist.
+        Raises ``DeadlineExceeded`` after ``timeout`` seconds, but leaves the task running. Raises
+        ``KvorumError`` if the task does not exist.
         """
         running = self._running.get(_parse(upid))
         if running is not None:
@@ -163,7 +170,7 @@ class TaskRunner:
             running.asked(identity)
 
     def follow(self, upid: str) -> Follower:
-        """Returns a reader of the task's log and end. Raises ``KvorumError`` if the task does not exist."""
+        """Returns a ``Follower`` for the task's log. Raises ``KvorumError`` if the task does not exist."""
         name = _parse(upid)
         self.find(upid)
 
@@ -174,7 +181,7 @@ class TaskRunner:
         return Follower(self._archive.log_file(name), state, lambda: self._lines_unsaved(name))
 
     async def lines(self, upid: str) -> list[str]:
-        """Returns all lines of a task's log, including those that are missing in its file.
+        """Returns all lines of a task's log, including those that could not be written to disk.
 
         Raises ``KvorumError`` if the task does not exist.
         """
@@ -196,7 +203,7 @@ class TaskRunner:
         await self.wait(upid, STOP_TIMEOUT_S)
 
     async def shut_down(self, timeout: float = STOP_TIMEOUT_S) -> None:
-        """Cancel all tasks, wait at most ``timeout`` seconds for their clean-up, and record their ends."""
+        """Cancel all tasks, and wait at most ``timeout`` seconds for them to clean up and end."""
         tasks = [running.task for running in self._running.values()]
         for running in self._running.values():
             running.stop("the end of pvedaemon")
@@ -210,7 +217,10 @@ class TaskRunner:
         return newest_first(running.record for running in self._running.values())
 
     def latest(self) -> list[TaskRecord]:
-        """Returns the running and the latest ended tasks, which are published to all nodes."""
+        """Returns the running and the recently ended tasks.
+
+        This is the list that is published to all nodes.
+        """
         return newest_first([*self.running(), *self._recent[:RECENT]])
 
     def ended(self) -> list[TaskRecord]:
@@ -223,7 +233,7 @@ class TaskRunner:
                 await work.run(file)
                 status = f"WARNINGS: {file.warnings}" if file.warnings else OK
             except asyncio.CancelledError:
-                # Don't raise: the cancellation asked for the end of the task, which is recorded here.
+                # Don't re-raise: the task ends anyway, and the code below must still record its end.
                 status = self._why_cancelled(upid)
             except KvorumError as error:
                 status = str(error)
@@ -242,9 +252,9 @@ class TaskRunner:
         return f"interrupted: stopped by {by}" if by else "interrupted"
 
     def _never_began(self, upid: Upid, file: TaskLogFile) -> None:
-        """Record the end of a task that was cancelled before its first step.
+        """Record the end of a task that was cancelled before it began to run.
 
-        Does nothing for a task that did start, because ``_run`` has recorded its end.
+        Does nothing for a task that did run, because ``_run`` has already recorded its end.
         """
         running = self._running.get(upid)
         if running is None:
@@ -274,7 +284,7 @@ class TaskRunner:
         self._note(record.upid.user, f"end task {record.upid} {record.status}", well)
 
     def _note_interrupted(self, record: TaskRecord) -> None:
-        """Record the end of a task that an earlier daemon left running.
+        """Record the end of a task that was still running when the previous daemon exited.
 
         The status comes from the last line of the task's log, or is ``INTERRUPTED`` if the log has no status.
         """
@@ -312,7 +322,10 @@ class TaskRunner:
             self._complain(error)
 
     def _complain(self, error: OSError) -> None:
-        """Report that logs can't be written, and what to do about it. A repeated cause is reported once."""
+        """Report that logs can't be written, with advice for the administrator.
+
+        If the same error occurs several times in a row, it is reported only once.
+        """
         cause = os.strerror(error.errno or 0)
         if cause == self._refused:
             return

@@ -1,8 +1,9 @@
 """Decides which jobs in jobs.cfg are due. Pure.
 
-Each job's state records when the job was last due, so a run that no node could start in time is noticed
-later. A missed run is started late if the job has ``repeat-missed``, or if the scheduler for its type repeats
-missed runs.
+A run is missed if no node starts it in time, for example because the node was down. To detect missed runs,
+each job's state records the time up to which its schedule has been handled. A missed run is normally skipped.
+It is started late instead if the job has the option ``repeat-missed``, or if the job's scheduler was created
+with ``repeat_missed``.
 """
 
 from __future__ import annotations
@@ -16,11 +17,11 @@ from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.sections import Section
 
 MISSED_S = 600.0
-"""Seconds after which a due run counts as missed."""
+"""The delay in seconds after which a run that has not started counts as missed."""
 CLOCK_SET_BACK_S = 300.0
-"""Seconds by which the nodes' clocks may differ.
+"""The tolerated difference between the nodes' clocks, in seconds.
 
-If a job's recorded time is further in the future than this, the clock is assumed to have been set back.
+If ``JobState.until`` is more than this far in the future, the clock is assumed to have been set back.
 """
 OFF = frozenset({"0", "no", "off", "false"})
 
@@ -31,8 +32,10 @@ class JobState(msgspec.Struct, frozen=True):
     until: float
     """The time up to which all due runs were started or skipped, in Unix seconds."""
     schedule: str
-    """The job's schedule when this state was recorded. If the schedule changes, earlier due times are
-    ignored."""
+    """The job's schedule when this state was recorded.
+
+    If the job gets a different schedule, only runs after that change become due.
+    """
     ran: float = 0.0
     """When the job was last started, in Unix seconds, or 0 if it has never run."""
 
@@ -45,9 +48,10 @@ def due(
     *,
     repeat_missed: bool = False,
 ) -> tuple[list[str], dict[str, JobState], float | None]:
-    """Returns the ids of the jobs to run now, the state to record, and when the next job is due.
+    """Returns the ids of the jobs to run now, the new job states, and when the next job is due.
 
-    ``looked`` is the previously recorded state. The new state equals it if nothing has changed.
+    ``looked`` contains the previously recorded job states, by job id. If nothing has changed, the new states
+    are equal to ``looked``.
     """
     run, remembered, following = [], {}, []
     for id, job in jobs.items():
@@ -57,7 +61,7 @@ def due(
         try:
             event = CalendarEvent.parse(schedule)
         except ValueError:
-            continue  # the list of jobs reports this error
+            continue  # the API's job list reports the invalid schedule
         last = looked.get(id, JobState(now, schedule))
         # A clock that was set back must not keep a job from running.
         if last.schedule != schedule or last.until > now + CLOCK_SET_BACK_S:
@@ -88,5 +92,6 @@ def next_run(event: CalendarEvent, moment: float) -> float | None:
     found = event.next_after(datetime.datetime.fromtimestamp(moment))
     if found is None:
         return None
-    # When summer time ends, an hour is repeated. During its second pass, the first one is in the past.
+    # When daylight saving time ends, the local times of one hour occur twice. If the first occurrence of the
+    # due time has already passed, use the second.
     return found.timestamp() if found.timestamp() > moment else found.replace(fold=1).timestamp()

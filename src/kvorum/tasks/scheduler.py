@@ -1,7 +1,13 @@
 """Starts the jobs of jobs.cfg that are due.
 
-With ``Scheduler(store, "vzdump", LocalMemory(path), start)``, every node runs each job, for its own guests.
-With ``Scheduler(store, "realm-sync", SharedMemory(store), start)``, only one node of the cluster does.
+The scheduler's ``Memory`` decides where a job runs. With ``LocalMemory``, every node runs the job. For
+example, each node backs up its own guests:
+
+    Scheduler(store, "vzdump", LocalMemory(path), start)
+
+With ``SharedMemory``, only one node of the cluster runs the job:
+
+    Scheduler(store, "realm-sync", SharedMemory(store), start)
 """
 
 from __future__ import annotations
@@ -27,7 +33,10 @@ log = logging.getLogger(__name__)
 FILE = "jobs.cfg"
 SHARED_FILE = "job-runs.json"
 LONGEST_WAIT_S = 60.0
-"""The maximum time between two checks, in seconds. It is limited because the system clock may be changed."""
+"""The longest sleep between two checks for due jobs, in seconds.
+
+The scheduler wakes up this often because the system clock may be changed while it sleeps.
+"""
 ATTEMPTS = 5
 Start = Callable[[Section], Awaitable[None]]
 
@@ -54,7 +63,7 @@ async def change_jobs(
 
 
 class Memory(ABC):
-    """Stores when each job was last due."""
+    """Stores the ``JobState`` of each job for a scheduler."""
 
     @abstractmethod
     async def read(self) -> dict[str, JobState]:
@@ -62,9 +71,11 @@ class Memory(ABC):
 
     @abstractmethod
     async def write(self, looked: Mapping[str, JobState]) -> bool:
-        """Replace the state that ``read`` returned. Returns ``False`` if another node has changed it.
+        """Store new job states.
 
-        Raises ``KvorumError`` if no job may be started now.
+        Returns ``False`` and stores nothing if another node has changed the states since the last ``read``.
+        Raises ``KvorumError`` if the states can't be stored, for example without quorum. In both cases, the
+        caller must not start any job.
         """
 
 
@@ -100,7 +111,11 @@ class LocalMemory(Memory):
 
 
 class SharedMemory(Memory):
-    """Keeps the job states of the whole cluster in /etc/pve. Only the node that records a run starts it."""
+    """Keeps the job states in /etc/pve, where all nodes share them.
+
+    When a job is due, every node tries to record the run. Only one node succeeds, and that node starts the
+    job.
+    """
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -134,7 +149,10 @@ def _decoded(data: bytes) -> dict[str, JobState]:
 
 
 class Scheduler:
-    """Runs the jobs of one type. ``start`` starts a job, and raises ``KvorumError`` if that fails."""
+    """Runs the jobs of one type on schedule.
+
+    ``start`` is the function that starts a job. It raises ``KvorumError`` if that fails.
+    """
 
     def __init__(
         self, store: Store, type: str, memory: Memory, start: Start, *, repeat_missed: bool = False

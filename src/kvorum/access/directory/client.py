@@ -50,7 +50,8 @@ def check_password(directory: Directory, connection: Any, user: str, password: s
     """
     import ldap
 
-    if not password or "\0" in password:  # a login without a password succeeds, but proves nothing (RFC 4513)
+    # An LDAP bind with an empty password succeeds, but does not authenticate the user (RFC 4513).
+    if not password or "\0" in password:
         raise AuthenticationError("authentication failure")
     with _explained():
         if directory.domain:
@@ -178,7 +179,8 @@ def _search(
 def _members(connection: Any, dn: str, found: Attributes) -> Iterator[str]:
     """Yields the DNs of a group's members.
 
-    Active Directory sends the members of a large group in ranges, so this fetches the remaining ranges.
+    For a large group, Active Directory puts only the first part of the member list into a search result. This
+    function then fetches the remaining parts.
     """
     import ldap
 

@@ -1,8 +1,8 @@
 """Connects to a directory server, and uses Python's ``ssl`` for TLS.
 
-The LDAP library's own TLS would wait forever for a server that does not answer. So the library gets one end
-of a socket pair, and this module relays the data between the other end and the server. Closing the socket
-pair ends any pending library call at once.
+The LDAP library's own TLS code would wait forever for a server that does not answer. So this module opens the
+connection itself. The library gets one end of a local socket pair, and this module relays the data between
+the other end and the server. Closing the socket pair ends any pending library call at once.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _log = logging.getLogger(__name__)
 
 
 class Unreachable(KvorumError):
-    """No server of the directory answers."""
+    """Raised if no directory server can be reached, or if the server stops answering."""
 
 
 @asynccontextmanager

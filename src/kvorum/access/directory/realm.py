@@ -46,7 +46,8 @@ class DirectoryRealm(Realm):
             raise DeadlineExceeded(f"the server of realm '{self.name}' did not answer in time") from None
         except AuthenticationError:
             raise
-        except KvorumError as error:  # only logged: it names servers, and the caller is not logged in
+        except KvorumError as error:
+            # The error names internal servers, and the caller is not logged in. So only log the details.
             _log.warning("realm '%s': %s", self.name, error)
             raise KvorumError(
                 f"realm '{self.name}' can't check passwords now; see the reason in the journal of pvedaemon"

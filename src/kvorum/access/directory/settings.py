@@ -1,4 +1,4 @@
-"""The settings of an LDAP or Active Directory realm, as the client needs them."""
+"""Converts an LDAP or Active Directory realm's entry in domains.cfg into settings for the LDAP client."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ class Directory:
     urls: tuple[str, ...]
     """The URLs of the servers, in the order in which they are tried."""
     domain: str = ""
-    """Active Directory's domain. Users log in as ``name@domain``."""
+    """The Active Directory domain, or "" for plain LDAP.
+
+    Passwords are checked by binding as ``name@domain``.
+    """
     base: str = ""
     bind_dn: str = ""
     password: str = field(default="", repr=False)
@@ -45,7 +48,7 @@ class Directory:
 
     @classmethod
     def of(cls, entry: RealmEntry, password: str = "") -> Directory:
-        """Build the settings from a realm's entry. Raises ``KvorumError`` if a required one is missing."""
+        """Build the settings from a realm's entry. Raises ``KvorumError`` if a required option is missing."""
         given = entry.options
         is_ad = entry.type == "ad"
         for name in ("server1", "domain") if is_ad else ("server1", "base_dn", "user_attr"):
@@ -77,7 +80,10 @@ class Directory:
 
 
 def properties(text: str) -> dict[str, str]:
-    """Parse ``sync_attributes``: ``email=mail,firstname=givenName``. Raises ``KvorumError``."""
+    """Parse the option ``sync_attributes``, such as ``email=mail,firstname=givenName``.
+
+    Raises ``KvorumError`` if the text is invalid or names a property that can't be synced.
+    """
     try:
         found = {key.strip(): value.strip() for key, value in property_string.parse(text).items()}
     except ValueError as error:

@@ -29,7 +29,11 @@ class SyncOptions:
     groups: bool = True
     enable_new: bool = True
     vanished: frozenset[str] = frozenset()
-    """The values of ``remove-vanished``: any of ``acl``, ``entry`` and ``properties``."""
+    """What to remove when it has disappeared from the directory (the option ``remove-vanished``).
+
+    ``entry`` removes users and groups, ``acl`` removes their permissions, and ``properties`` clears user
+    properties such as the email address.
+    """
 
     @classmethod
     def of(cls, given: Mapping[str, str], defaults: str) -> SyncOptions:
@@ -59,9 +63,11 @@ def synchronize(
 ) -> None:
     """Update ``draft`` to match the users and groups that were ``found`` in the directory.
 
-    ``say`` is called with a log line for each change. Raises ``KvorumError`` if the search found no users (or
-    no groups) and ``remove-vanished`` would therefore delete all existing ones or their permissions. Such a
-    result usually means that the base DN or the filter is wrong.
+    ``say`` is called with a log line for each change.
+
+    If the search found no users or no groups at all, the base DN or the filter is probably wrong. With
+    ``remove-vanished``, such a sync would delete all of the realm's users or groups, or their permissions. So
+    this function raises ``KvorumError`` instead.
     """
     users, groups = found
     spellings = _spellings(draft, realm)
@@ -81,7 +87,7 @@ def synchronize(
 
 
 def _spellings(draft: Draft, realm: str) -> dict[str, str]:
-    """Maps casefolded user ids to the realm's existing user ids. Empty if the realm is case-sensitive."""
+    """Returns the realm's user ids, keyed by their casefolded form. Empty if the realm is case-sensitive."""
     if draft.realms.get(realm).flag("case-sensitive", True):
         return {}
     return {name.casefold(): name for name in draft.users.users if name.endswith(f"@{realm}")}
@@ -128,7 +134,7 @@ def _groups(
             wanted[names.group(f"{group.name}-{realm}")] = group
         except ValueError as error:
             say(f"skipped: {error}")
-    # The groups of a realm 'eu-corp' also end with '-corp'.
+    # When syncing the realm 'corp', skip the groups of a realm like 'eu-corp'. They also end with '-corp'.
     foreign = tuple(f"-{other}" for other in draft.realms.realms if other.endswith(f"-{realm}"))
     present = {
         name for name in draft.users.groups if name.endswith(f"-{realm}") and not name.endswith(foreign)

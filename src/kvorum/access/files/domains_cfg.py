@@ -1,7 +1,8 @@
-"""domains.cfg: the realms, as sections ``type: name`` with indented ``key value`` lines.
+"""Parses and renders domains.cfg, which defines the realms.
 
-The realms ``pam`` and ``pve`` always exist. An edit rewrites only the lines that it affects, and preserves
-lines that the parser does not understand.
+Each realm is a section with the header ``type: name``, followed by indented ``key value`` lines. The realms
+``pam`` and ``pve`` always exist. An edit rewrites only the lines that it affects, and preserves lines that
+the parser does not understand.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ BUILT_IN: Mapping[str, str] = {
     "pam": "Linux PAM standard authentication",
     "pve": "Kvorum authentication server",
 }
-"""The realms that always exist, with their default comments. Their type is equal to their name."""
+"""The realms that always exist, with their default comments. Each one's name is also its type."""
 
 FLAGS = frozenset({
     "autocreate", "case-sensitive", "check-connection", "default", "groups-autocreate", "groups-overwrite",
@@ -50,7 +51,11 @@ class RealmEntry:
         return self.flag("default")
 
     def flag(self, name: str, default: bool = False) -> bool:
-        """Returns a boolean option: true if its value is empty, ``default`` if it is missing or invalid."""
+        """Returns the value of a boolean option.
+
+        An option without a value counts as true. If the option is missing or invalid, the result is
+        ``default``.
+        """
         text = self.options.get(name)
         try:
             return default if text is None else text == "" or property_string.boolean(text)
@@ -58,7 +63,7 @@ class RealmEntry:
             return default
 
     def shown(self) -> dict[str, object]:
-        """Returns the options for the API, with numbers and booleans instead of texts."""
+        """Returns the options as the API shows them, with the port as a number and the flags as booleans."""
         found: dict[str, object] = dict(self.options)
         found |= {name: self.flag(name) for name in FLAGS if name in found}
         return found | ({"port": int(port)} if (port := self.options.get("port", "")).isdecimal() else {})
@@ -129,7 +134,7 @@ class RealmConfig:
     def remove(self, name: str) -> RealmConfig:
         """Remove a realm.
 
-        Raises ``Conflict`` for a built-in one, and ``KvorumError`` if it does not exist.
+        Raises ``Conflict`` if the realm is built in, and ``KvorumError`` if it does not exist.
         """
         self.get(name)
         if name in BUILT_IN:
@@ -144,8 +149,8 @@ def _not_default(realm: RealmEntry) -> RealmEntry:
 def _counting(file: SectionFile) -> dict[str, Section]:
     """Returns the sections that take effect, by realm name.
 
-    If a name occurs twice, the first section wins. A section is ignored if its name is invalid, or if it
-    gives ``pam`` or ``pve`` another type.
+    If a name occurs twice, the first section wins. A section with an invalid name is ignored. So is a section
+    that tries to change the type of a built-in realm, such as ``ldap: pam``.
     """
     found: dict[str, Section] = {}
     for section in file.sections:

@@ -1,7 +1,8 @@
-"""Writes files with one record per line, and changes only the lines of changed records.
+"""Writes line-based configuration files, and rewrites only the lines whose records have changed.
 
-A parser notes which records each line contains (``KeptLine``). ``merged`` then writes the file with the
-current records. Lines without records, such as comments, are preserved.
+A record is one item in a file, such as a user or an ACL entry. The file's parser keeps each line as a
+``KeptLine``, together with the records in that line. ``merged`` compares them with the current records to
+build the new text. Lines without records, such as comments, are preserved.
 """
 
 from __future__ import annotations
@@ -21,7 +22,10 @@ class KeptLine(Generic[K]):
 
     raw: str
     records: Mapping[K, str] = field(default_factory=dict)
-    """Maps the key of each record in this line to the record's rendered text when the file was read."""
+    """The records in this line, by key.
+
+    Each value is the record's rendered text at the time of parsing. ``merged`` uses it to detect changes.
+    """
 
 
 def merged(
@@ -32,9 +36,9 @@ def merged(
 ) -> str:
     """Returns the text of a file that contains ``records``, reusing the unchanged lines in ``kept``.
 
-    ``records`` maps each record's key to its rendered text. ``write`` renders the records with the given keys
-    as lines. ``kind`` returns the kind of a record; a new record is added after the last line of the same
-    kind.
+    ``records`` maps each record's key to its rendered text. ``write`` takes some of these keys and returns
+    the lines for their records. ``kind`` takes a key and returns the record's kind, such as "user". A new
+    record is added after the last line of the same kind.
     """
     groups: list[list[str]] = []
     last: dict[str, int] = {}
@@ -64,5 +68,5 @@ def merged(
 
 
 def _closed(lines: list[str], end: str) -> list[str]:
-    """Returns the lines with ``end`` appended to each one that lacks a newline, except the last."""
+    """Append the line ending ``end`` to each line that lacks one. The last line is left unchanged."""
     return [line if line.endswith("\n") else line + end for line in lines[:-1]] + lines[-1:]

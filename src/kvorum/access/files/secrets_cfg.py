@@ -1,9 +1,12 @@
-"""The files with hashed secrets: priv/shadow.cfg (``user:hash:``) and priv/token.cfg (``id hash``).
+"""Parses and renders the two files that contain hashed secrets.
 
-Passwords are hashed with argon2id (RFC 9106), because people choose them and they may be guessable. A token's
-secret has 122 random bits, so SHA-256 is enough. An unhashed UUID, as in imported files, is also accepted as
-a token's secret. An edit rewrites only the lines that it affects, and preserves lines that the parser does
-not understand.
+priv/shadow.cfg has a line ``user:hash:`` for each password. Passwords are hashed with argon2id (RFC 9106),
+because people choose them and they may be guessable.
+
+priv/token.cfg has a line ``id hash`` for each API token. A token's secret has 122 random bits, so SHA-256 is
+enough. Imported files contain the secret itself (a UUID) instead of a hash. Such lines work too.
+
+An edit rewrites only the lines that it affects, and preserves lines that the parser does not understand.
 """
 
 from __future__ import annotations
@@ -69,7 +72,7 @@ class _SecretFile:
 
 @dataclass(frozen=True, slots=True)
 class Shadow(_SecretFile):
-    """The password hashes of the realm pve by user name, without the realm."""
+    """The password hashes of the realm ``pve``. The keys are user names without ``@pve``."""
 
     @classmethod
     def parse(cls, text: str) -> Shadow:

@@ -1,4 +1,4 @@
-"""priv/tfa.cfg: the second factors of each user, as JSON.
+"""Parses and renders priv/tfa.cfg, a JSON file with the second factors of each user.
 
     {"users": {"joe@pve": {"totp": [{"id", "description", "created", "enable", "entry": "otpauth://…"}],
                            "webauthn": [{…, "entry": {"credential", "counter", "answered"}}],
@@ -32,7 +32,7 @@ class TotpFactor:
     """``otpauth://…`` with the secret."""
     enable: bool = True
     last_count: int = 0
-    """The time step of the last accepted password. This password and earlier ones are not accepted again."""
+    """The TOTP time step of the last accepted code. Only codes of later steps are accepted from now on."""
     more: Mapping[str, Any] = field(default_factory=dict, repr=False)
 
 
@@ -75,14 +75,17 @@ class UserFactors:
     locked: bool = False
     """Whether the user's one-time passwords are locked after too many wrong codes.
 
-    The lock lasts until the user logs in with a recovery key or an administrator removes it. Security keys
-    still work.
+    The lock ends when the user logs in with a recovery key, or when an administrator unlocks the user.
+    Security keys work despite the lock.
     """
     more: Mapping[str, Any] = field(default_factory=dict, repr=False)
 
     @property
     def asked_for(self) -> bool:
-        """Whether a login needs a second factor, including kinds that this version can't check."""
+        """Whether the user needs a second factor to log in.
+
+        U2F and Yubico factors count too, although this version can't check them.
+        """
         foreign = any(self.more.get(kind) for kind in ("u2f", "yubico"))
         return foreign or self.recovery_left > 0 or any(factor.enable for factor in self.entries)
 

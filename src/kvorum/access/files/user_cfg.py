@@ -1,4 +1,4 @@
-"""user.cfg: users, tokens, groups, pools, roles and the access control list, one per line.
+"""Parses and renders user.cfg, which has a line for each user, token, group, pool, role and ACL entry.
 
     user:ID:ENABLE:EXPIRE:FIRST:LAST:EMAIL:COMMENT:KEYS:
     token:USER!ID:EXPIRE:PRIVSEP:COMMENT:
@@ -7,13 +7,15 @@
     role:ID:PRIVILEGE,PRIVILEGE:
     acl:PROPAGATE:PATH:WHO,WHO:ROLE,ROLE:        WHO: user, user!token or @group
 
-Texts are percent-encoded if they contain a colon, a per cent sign or anything but printable ASCII.
+Text fields use percent-encoding for colons, percent signs and all characters other than printable ASCII.
 
-Content that this version does not understand is preserved. A line that has an unknown kind, is invalid or
-repeats a name has no effect; it is kept in ``UserConfig.others`` and reported in ``UserConfig.problems``.
-Additional fields are kept after the known ones. An invalid name in a list is ignored, and the other names
-still count. Pools are the exception: an invalid member makes the whole line invalid. An edit rewrites only
-the lines that it affects.
+An edit rewrites only the lines that it affects. Content that this version does not understand is preserved:
+
+- A line has no effect if it is invalid, is of an unknown kind, or repeats a name. Such a line is kept in
+  ``UserConfig.others`` and reported in ``UserConfig.problems``.
+- Extra fields at the end of a line are kept.
+- An invalid name in a list is ignored, and the other names still count. Pools are the exception: an invalid
+  member makes the whole line invalid.
 """
 
 from __future__ import annotations
@@ -46,8 +48,8 @@ class Token:
     privsep: bool = True
     """Whether the token has privilege separation.
 
-    If so, the token has only the permissions that are granted both to it and to its user. Otherwise, it has
-    all permissions of its user.
+    With privilege separation, the token has a permission only if both the token and its user were granted it.
+    Without privilege separation, the token has all permissions of its user.
     """
     comment: str = ""
     more: tuple[str, ...] = ()
@@ -107,7 +109,7 @@ class Grant:
 
 
 _Key: TypeAlias = tuple[str, str | Grant]
-"""The key of a record: its kind, and a name or a grant, such as ``("user", "joe@pve")``."""
+"""The key of a record, such as ``("user", "joe@pve")``. For an ACL entry, it is ``("acl", Grant(…))``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,7 +155,7 @@ class UserConfig:
         return "\n".join("".join(f"{line}\n" for line in block) for block in blocks if block)
 
     def _records(self) -> dict[_Key, str]:
-        """Maps the key of each user, token, group, pool and role to its rendered line."""
+        """Returns the rendered line of each user, token, group, pool and role, by key."""
         found: dict[_Key, str] = {}
         for name, user in sorted(self.users.items()):
             found["user", name] = _user_line(name, user)

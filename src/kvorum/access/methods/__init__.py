@@ -1,1 +1,1 @@
-"""The API methods of ``/access``, and those that change ``/pools``."""
+"""Provides the API methods below ``/access``, and the methods that change pools."""

@@ -124,9 +124,11 @@ def _checked(p: AclChange) -> tuple[str, tuple[str, ...], tuple[str, ...]]:
 def _require_no_more_than_own(
     ctx: Context, config: UserConfig, path: str, roles: tuple[str, ...], p: AclChange
 ) -> None:
-    """Raise ``PermissionDenied`` if the roles include privileges that the caller does not have on ``path``.
+    """Raise ``PermissionDenied`` if the caller may not grant or revoke ``roles`` on ``path``.
 
-    A caller with Permissions.Modify on the path is exempt from this check.
+    A caller with Permissions.Modify on the path may grant and revoke any role. Other callers must have all of
+    the roles' privileges on the path themselves. To grant a role with propagation, their own privileges must
+    propagate too. They can't grant or revoke a role without privileges, such as ``NoAccess``.
     """
     if ctx.allowed(path, "Permissions.Modify"):
         return

@@ -260,7 +260,8 @@ async def sync(ctx: Context, p: Sync) -> Work:
             return before[0].users.keys() - draft.users.users.keys()
 
         if removed := await change(ctx.store, edit, who=ctx.identity.name):
-            await end_sessions(ctx.store, *removed, who=ctx.identity.name)  # the names may be used again
+            # Old tickets must not work for new users who get the same names.
+            await end_sessions(ctx.store, *removed, who=ctx.identity.name)
         for line in lines:
             log.line(line)
         log.line("dry run: nothing was changed" if p.dry_run else f"{len(lines)} changes")

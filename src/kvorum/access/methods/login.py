@@ -80,7 +80,8 @@ log = logging.getLogger(__name__)
 class Ticket(TypedDict):
     """The response to a login.
 
-    If ``NeedTFA`` is set, the ticket gives no access yet: it is the challenge for the second factor.
+    If ``NeedTFA`` is set, the ticket gives no access yet. The client must send it back together with the
+    user's second factor.
     """
 
     username: str
@@ -208,10 +209,12 @@ def _note(ctx: Context, user: str, text: str, severity: Severity) -> None:
 
 
 async def _check(ctx: Context, user: str, p: Login) -> str | None:
-    """Check a login's credentials. Returns the challenge if a second factor is still needed, else ``None``.
+    """Check a login's credentials.
 
-    ``p.password`` is the password, a valid ticket of the same user (for a renewal), or the answer to a
-    second-factor challenge. Root may also send a ticket from before this node joined or left a cluster.
+    Returns a challenge if the user still has to give a second factor, and ``None`` if the login is complete.
+
+    ``p.password`` contains the user's password, the answer to a challenge, or a valid ticket that the user
+    wants to renew. Root can also renew a ticket that was issued before this node joined or left a cluster.
     """
     authentication, factor = ctx.service(Authentication), ctx.service(SecondFactor)
     if p.tfa_challenge:

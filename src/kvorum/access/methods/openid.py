@@ -71,7 +71,7 @@ async def auth_url(ctx: Context, p: LoginPlace) -> str:
 
 @method("POST", "/access/openid/login", permission=Anyone(), protected=True)
 async def login(ctx: Context, p: ProvidersAnswer) -> Ticket:
-    """Log in with the provider's authorization code. A user with a second factor is still asked for it."""
+    """Log in with the provider's authorization code. Users who have a second factor must give it, too."""
     async with ctx.service(Throttle).attempt(ctx.identity.address, f"openid {ctx.identity.address}"):
         who = "openid"
         try:
@@ -104,7 +104,8 @@ async def _provider(ctx: Context, realm: str) -> Provider:
         raise ParameterError({"realm": f"no realm '{realm}' of type openid"})
     try:
         description = await ctx.service(Providers).describe(entry.options.get("issuer-url", ""))
-    except KvorumError as error:  # only logged: it names servers, and the caller is not logged in
+    except KvorumError as error:
+        # The error names internal servers, and the caller is not logged in. So only log the details.
         _log.warning("realm '%s': %s", realm, error)
         raise KvorumError(
             f"can't use the provider of realm '{realm}' now; see the reason in the journal of pvedaemon"

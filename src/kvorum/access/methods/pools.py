@@ -1,6 +1,7 @@
-"""The API methods that change pools.
+"""Provides the API methods that change pools.
 
-The pool's name is either part of the path or a parameter. The methods that read pools are in ``node``.
+A request names the pool either in its URL path or in a parameter. The methods that read pools are in the
+package ``kvorum.node``.
 """
 
 from __future__ import annotations
@@ -131,7 +132,8 @@ def _require_rights_on_members(
 ) -> None:
     """Raise ``PermissionDenied`` unless the caller may grant permissions on all these guests and storages.
 
-    The check is needed because the permissions on a pool also apply to its members.
+    The check is needed because the permissions on a pool also apply to its members. If a guest is in another
+    pool, the caller also needs Pool.Allocate on that pool.
     """
     the_pool(draft.users, pool)
     wanted = [(f"/vms/{vmid}", "VM.Allocate") for vmid in vms]

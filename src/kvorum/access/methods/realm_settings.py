@@ -185,9 +185,9 @@ class RealmSettings(RealmPath):
         return self.password or self.client_key
 
     def given(self, kind: str) -> dict[str, str]:
-        """Returns the given settings in the format of domains.cfg, without secrets.
+        """Returns the settings in this request, in the format of domains.cfg and without secrets.
 
-        Raises ``ParameterError`` for settings that a realm of this type does not have.
+        ``kind`` is the realm's type. Raises ``ParameterError`` for settings that this type does not support.
         """
         found, wrong = {}, {}
         for name, field in type(self).model_fields.items():

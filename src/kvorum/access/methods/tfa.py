@@ -130,7 +130,7 @@ def _shown(factors: UserFactors) -> list[Factor]:
 
 @method("GET", "/access/tfa", permission=LoggedIn(), protected=True)
 async def list_all(ctx: Context, p: NoParameters) -> list[dict[str, object]]:
-    """List the second factors of the caller, and of the users that the caller may manage or audit."""
+    """List the caller's second factors, and those of all users whom the caller may manage or audit."""
     config = read_users(ctx.store)
     rows: list[dict[str, object]] = []
     for user, factors in sorted(read_factors(ctx.store).users.items()):
@@ -219,7 +219,7 @@ async def add_factor(ctx: Context, p: NewFactor) -> dict[str, object]:
 
 
 def _key_challenge(ctx: Context, user: str) -> dict[str, object]:
-    """Returns the WebAuthn options, including the challenge, with which the browser registers a new key."""
+    """Returns the WebAuthn options that the browser needs to register a new key. They include a challenge."""
     keys = read_factors(ctx.store).of(user).webauthn
     if len(keys) >= MAX_KEYS:
         raise KvorumError(
@@ -290,11 +290,11 @@ async def update_factor(ctx: Context, p: ChangedFactor) -> None:
         if p.id not in {f.id for f in factors.entries}:
             raise KvorumError(f"user '{p.userid}' has no second factor '{p.id}' that can be changed")
         totp = tuple(
-            replace(f, **changes) if f.id == p.id else f  # type: ignore[arg-type]  # the fields' names
+            replace(f, **changes) if f.id == p.id else f  # type: ignore[arg-type]  # the keys are fields
             for f in factors.totp
         )
         webauthn = tuple(
-            replace(f, **changes) if f.id == p.id else f  # type: ignore[arg-type]  # the fields' names
+            replace(f, **changes) if f.id == p.id else f  # type: ignore[arg-type]  # the keys are fields
             for f in factors.webauthn
         )
         draft.factors = draft.factors.put(p.userid, replace(factors, totp=totp, webauthn=webauthn))

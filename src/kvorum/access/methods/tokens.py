@@ -85,7 +85,7 @@ async def create_token(ctx: Context, p: NewToken) -> dict[str, object]:
     def edit(draft: Draft) -> Token:
         if p.tokenid in edits.the_user(draft.users, p.userid).tokens:
             raise Conflict(f"token '{p.tokenid}' of user '{p.userid}' already exists")
-        token = replace(Token(), **p.given())  # type: ignore[arg-type]  # the names are those of the fields
+        token = replace(Token(), **p.given())  # type: ignore[arg-type]  # the keys are Token's fields
         draft.users = edits.put_token(draft.users, p.userid, p.tokenid, token)
         draft.tokens = draft.tokens.put(name, hashed(secret))
         return token
@@ -115,7 +115,7 @@ async def update_token(ctx: Context, p: ChangedToken) -> dict[str, object]:
 
     def edit(draft: Draft) -> Token:
         token = edits.the_token(draft.users, p.userid, p.tokenid)
-        changed = replace(token, **defaults, **given)  # type: ignore[arg-type]  # names of the fields
+        changed = replace(token, **defaults, **given)  # type: ignore[arg-type]  # the keys are fields
         draft.users = edits.put_token(draft.users, p.userid, p.tokenid, changed)
         return changed
 
@@ -143,7 +143,8 @@ async def delete_token(ctx: Context, p: TokenPath) -> None:
 def _refuse_own_token(ctx: Context, user: str) -> None:
     """Raise ``PermissionDenied`` if the caller is a token of ``user``.
 
-    Otherwise, a token could lift its own privilege separation or expiry, or create a token that has neither.
+    Without this check, a token could escape its limits. It could turn off its own privilege separation,
+    remove its expiry date, or create a new token without these limits.
     """
     if ctx.identity.token is not None and ctx.identity.user == user:
         raise PermissionDenied(f"a token can't create or change tokens of its own user; log in as '{user}'")

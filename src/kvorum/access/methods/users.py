@@ -118,10 +118,10 @@ class UserRow(TypedDict):
 
 
 def require_root_for_root(ctx: Context, user: str) -> None:
-    """Raise ``PermissionDenied`` if ``user`` is root, and the caller is another user or an API token.
+    """Raise ``PermissionDenied`` if anyone but root tries to change root's account.
 
-    Call this before changing a user's account or credentials. Otherwise, everyone who manages users could
-    become root.
+    ``user`` is the account to be changed. Root's own API tokens are refused too. Call this before changing a
+    user's account or credentials. Without this check, everyone who manages users could become root.
     """
     if user == ROOT and (ctx.identity.user != ROOT or ctx.identity.token is not None):
         raise PermissionDenied(f"Permission check failed (only {ROOT} in person may change '{ROOT}')")
@@ -135,7 +135,7 @@ def token_row(name: str, token: Token) -> TokenRow:
 
 @method("GET", "/access/users", permission=LoggedIn(), protected=True, commands=(Command("pveum user list"),))
 async def list_users(ctx: Context, p: UserFilter) -> list[UserRow]:
-    """List the caller and all users in the groups that the caller may manage or audit."""
+    """List the users whom the caller may manage or audit. The caller is always included."""
     config, realms, factors = read_users(ctx.store), read_realms(ctx.store), read_factors(ctx.store)
     whole = _may_see(ctx, "/access/groups")
     visible = frozenset(group for group in config.groups if _may_see(ctx, f"/access/groups/{group}"))
@@ -155,7 +155,7 @@ async def list_users(ctx: Context, p: UserFilter) -> list[UserRow]:
         if p.full:
             row["groups"] = ",".join(sorted(groups))
             row["tokens"] = [token_row(t, token) for t, token in sorted(user.tokens.items())]
-        rows.append(row)  # type: ignore[arg-type]  # its names are those of the row
+        rows.append(row)  # type: ignore[arg-type]  # the keys are UserRow's fields
     return rows
 
 
@@ -197,7 +197,7 @@ async def create_user(ctx: Context, p: NewUser) -> None:
     kept = await asyncio.to_thread(hash_password, p.password) if p.password is not None else None
 
     def edit(draft: Draft) -> None:
-        user = replace(User(), **p.given())  # type: ignore[arg-type]  # the names are those of the fields
+        user = replace(User(), **p.given())  # type: ignore[arg-type]  # the keys are User's fields
         draft.users = edits.add_user(draft.users, p.userid, user, names.each(p.groups))
         if kept is not None:
             draft.passwords = draft.passwords.put(name, kept)
@@ -226,7 +226,7 @@ async def read_user(ctx: Context, p: UserPath) -> dict[str, object]:
     commands=(Command("pveum user modify", "userid", aliases=("pveum usermod",)),),
 )
 async def update_user(ctx: Context, p: ChangedUser) -> None:
-    """Update user configuration. The user stays in the groups that the caller does not manage."""
+    """Update user configuration. You can remove the user only from groups that you manage."""
     require_root_for_root(ctx, p.userid)
     if p.append and p.groups is None:
         raise ParameterError({"append": "needs 'groups'"})
@@ -252,4 +252,5 @@ async def delete_user(ctx: Context, p: UserPath) -> None:
     """Delete user, with its password, tokens, second factors and rights."""
 
     await change(ctx.store, lambda draft: forget_user(draft, p.userid), who=ctx.identity.name)
-    await end_sessions(ctx.store, p.userid, who=ctx.identity.name)  # the name may be used again
+    # Old tickets must not work for a new user who gets the same name.
+    await end_sessions(ctx.store, p.userid, who=ctx.identity.name)

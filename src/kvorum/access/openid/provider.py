@@ -1,4 +1,4 @@
-"""The OpenID Connect client: discovery, the exchange of authorization codes, and the check of ID tokens."""
+"""Talks to OpenID Connect providers: discovers endpoints, redeems authorization codes, checks ID tokens."""
 
 from __future__ import annotations
 
@@ -28,7 +28,11 @@ _LOOPBACK = ("localhost", "127.0.0.1", "::1")
 
 @dataclass(slots=True)
 class Providers:
-    """Caches the providers' discovery documents, because anyone can trigger a download without a login."""
+    """A cache for the discovery documents of OpenID Connect providers.
+
+    Without the cache, anyone could make the node download a document again and again, just by starting
+    logins.
+    """
 
     known: dict[str, tuple[dict[str, Any], float]] = field(default_factory=dict)
 
@@ -72,7 +76,10 @@ class Provider:
         return f"{url}{'&' if urlsplit(url).query else '?'}{urlencode(query)}"
 
     async def claims(self, attempt: Attempt, code: str) -> dict[str, Any]:
-        """Exchange the authorization code for the user's claims. Raises ``AuthenticationError``."""
+        """Exchange the authorization code for the user's claims.
+
+        Raises ``AuthenticationError`` if the provider refuses the code or returns an invalid ID token.
+        """
         client = self.entry.options.get("client-id", "")
         form = {
             "grant_type": "authorization_code",

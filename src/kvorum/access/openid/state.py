@@ -26,7 +26,10 @@ class Attempt(msgspec.Struct, frozen=True):
     nonce: str
     """A random value that the provider must repeat in the ID token."""
     verifier: str
-    """The PKCE code verifier (RFC 7636), without which the authorization code can't be used."""
+    """The PKCE code verifier (RFC 7636).
+
+    The provider accepts the authorization code only with this secret.
+    """
 
     @classmethod
     def new(cls, realm: str, redirect_url: str) -> Attempt:
@@ -35,7 +38,10 @@ class Attempt(msgspec.Struct, frozen=True):
 
     @property
     def challenge(self) -> str:
-        """The PKCE code challenge: the hash of ``verifier``, which is sent with the login request."""
+        """The PKCE code challenge, a hash of ``verifier``.
+
+        It is sent to the provider when the login starts.
+        """
         digest = hashlib.sha256(self.verifier.encode()).digest()
         return base64.urlsafe_b64encode(digest).rstrip(b"=").decode()
 

@@ -13,7 +13,7 @@ from kvorum.access.files.user_cfg import Group, User
 from kvorum.core.errors import AuthenticationError
 
 _CLAIMS = {"subject": "sub", "username": "preferred_username", "upn": "upn"}
-"""The aliases that ``username-claim`` accepts, each with the claim that it stands for."""
+"""Maps the aliases that the option ``username-claim`` accepts to the real names of the claims."""
 
 
 def user_of(realm: str, entry: RealmEntry, claims: Mapping[str, Any]) -> str:

@@ -1,15 +1,16 @@
-"""Evaluates the permissions of a user or token on a path from user.cfg. Pure; results are cached.
+"""Computes from user.cfg which privileges a user or token has on a path. Pure; results are cached.
 
-The rules (the admin guide's chapter on user management):
+The rules follow the admin guide's chapter on user management:
 
-- The entries nearest to the object count: those on ``/vms/100`` replace the ones inherited from ``/vms``. An
-  entry without propagation only counts on its own path.
-- On the same path, a user's own entries replace those of its groups. Entries of several groups are added.
+- A path inherits the ACL entries of the paths above it, except for entries that don't propagate.
+- More specific entries replace inherited ones. For example, a user's entries on ``/vms/100`` replace that
+  user's entries on ``/vms``.
+- On the same path, a user's own entries replace those of its groups. Entries of several groups are combined.
 - ``NoAccess`` cancels all other roles on its path.
-- Permissions on a pool also apply to its members, in addition to their own. A nested pool inherits from the
-  pool that its name begins with. If ``NoAccess`` applies to the member itself, the pool has no effect.
-- A token with privilege separation has the permissions of its own entries, limited to those of its user. A
-  token without it has all permissions of its user.
+- Permissions on a pool are added to the permissions on each of its guests and storages. A guest or storage
+  with ``NoAccess`` gets nothing from its pool. A nested pool such as ``a/b`` inherits from the pool ``a``.
+- A token with privilege separation gets its permissions from its own entries, but never has more than its
+  user. A token without privilege separation has all permissions of its user.
 - ``root@pam`` may do everything. Disabled, expired or unknown users may do nothing.
 """
 
@@ -25,7 +26,7 @@ from kvorum.access.rights.roles import NO_ACCESS, all_roles
 from kvorum.interface import ROOT
 
 Privileges = Mapping[str, bool]
-"""Maps each privilege held on a path to whether it propagates to the paths below."""
+"""The privileges on one path. A privilege's value is true if it also applies to the paths below."""
 
 NOTHING: Privileges = MappingProxyType({})
 EVERYTHING: Privileges = MappingProxyType(dict.fromkeys(sorted(PRIVILEGES), True))
@@ -79,7 +80,7 @@ class Permissions:
 
 @dataclass(slots=True)
 class _Level:
-    """The ACL entries set directly on one path: the user's own, and those of the user's groups."""
+    """The ACL entries that apply to a user on one path. The user's own are kept apart from group entries."""
 
     own: list[Grant] = field(default_factory=list)
     groups: list[Grant] = field(default_factory=list)
@@ -116,7 +117,10 @@ class Principal:
         self._pools = pools or {}
         self._everything = everything
         self.limit: Principal | None = None
-        """For a token with privilege separation, the user whose permissions limit those of the token."""
+        """The permissions of the token's user, if this is a token with privilege separation.
+
+        The token never has more permissions than these.
+        """
         self._inherited: dict[str, _Found] = {}
         self._known: dict[str, Privileges] = {}
 
@@ -135,7 +139,11 @@ class Principal:
         return known
 
     def named_paths(self) -> frozenset[str]:
-        """Returns the paths with entries for this user or token, directly or through a pool."""
+        """Returns the paths on which this user or token has ACL entries.
+
+        The paths of a pool's members are included if the user or token has privileges on that pool. For a
+        token, the result also includes the paths of its user.
+        """
         members = {
             member
             for member, pools in self._pools.items()
@@ -214,7 +222,7 @@ def _parent(path: str) -> str:
 
 
 def _pools_by_member(config: UserConfig) -> Mapping[str, frozenset[str]]:
-    """Maps the ACL path of each guest and storage, such as ``/vms/100``, to the names of its pools."""
+    """Returns the pools of each guest and storage. The keys are ACL paths such as ``/vms/100``."""
     pools: dict[str, frozenset[str]] = {}
     for name, pool in config.pools.items():
         paths = [f"/vms/{vmid}" for vmid in pool.vms] + [f"/storage/{storage}" for storage in pool.storages]

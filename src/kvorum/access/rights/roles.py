@@ -1,4 +1,4 @@
-"""The built-in roles and their privileges (the admin guide's chapter on user management)."""
+"""Defines the built-in roles and their privileges, following the admin guide's chapter on user management."""
 
 from __future__ import annotations
 
