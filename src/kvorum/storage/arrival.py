@@ -1,8 +1,9 @@
 """Writes uploaded and downloaded files to a storage.
 
-A file is written under a hidden name beside its destination, and its checksum is calculated along the way.
-The file gets its final name when it is complete. Until then, ``HalfMade`` keeps a record of the incomplete
-file. Hidden files older than a day are removed when the next file arrives, even if they have no record.
+A file is written under a hidden name in its destination folder, and its checksum is calculated along the way.
+The file gets its final name when it is complete. Until then, ``HalfMade`` keeps a record of it, so that the
+partial file is removed after a crash. In addition, each new transfer removes partial files older than a day
+from its folder, even if they have no record.
 """
 
 from __future__ import annotations
@@ -48,9 +49,10 @@ _NAMES = {
 
 
 def file_name(content: str, given: str) -> str:
-    """Returns the name for a received file: the base name of ``given``, with ``_`` for special characters.
+    """Returns a safe file name for an upload or download that the user has named ``given``.
 
-    Raises ``ParameterError`` if the result is not valid for this type of content.
+    Directories are stripped from the name, and special characters are replaced by ``_``. Raises
+    ``ParameterError`` if the result is not a valid name for this type of content.
     """
     last = re.split(r"[/\\]", given)[-1]
     name = re.sub(r"[^A-Za-z0-9._-]", "_", last)
@@ -104,9 +106,10 @@ class Arrival:
         self._access = access
 
     async def take(self, chunks: AsyncIterator[bytes]) -> int:
-        """Write the data to disk and return its length in bytes. On any error, removes the file.
+        """Write the incoming data to the partial file, and return its length in bytes.
 
-        Raises ``NoSpace``, ``StorageError``, and whatever ``chunks`` raises.
+        On any error, the partial file is removed. Raises ``NoSpace``, ``StorageError``, and whatever
+        ``chunks`` raises.
         """
         length, batch = 0, bytearray()
         try:
@@ -126,9 +129,10 @@ class Arrival:
         return length
 
     async def settle(self, checksum: str = "", replace: bool = False) -> None:
-        """Give the file its final name. On any error, removes the file.
+        """Verify the checksum, and give the file its final name. On any error, the partial file is removed.
 
-        Raises ``StorageError`` if the checksum differs, or if the name is in use and ``replace`` is not set.
+        Raises ``StorageError`` if the checksum is wrong. Also raises it if the final name is in use, unless
+        ``replace`` is set.
         """
         try:
             if self._hash is not None and (found := self._hash.hexdigest()) != checksum.strip().lower():
@@ -221,7 +225,8 @@ def _rename_if_free(beside: Path, path: Path) -> None:
     except OSError as error:
         if error.errno not in (errno.EPERM, errno.EOPNOTSUPP, errno.EMLINK):
             raise
-        # Some SMB servers have no hard links. On those, a file created right after this check is replaced.
+        # Some SMB servers have no hard links, so fall back to a check and a rename. This is not atomic: if
+        # another program creates the file between the two steps, its file is overwritten.
         if path.exists():
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path)) from None
         beside.replace(path)

@@ -17,7 +17,7 @@ from kvorum.storage.errors import StorageError
 from kvorum.storage.kind import Verification
 
 SUFFIXES = frozenset((".notes", ".protected", ".verified", ".log", ".part"))
-"""The suffixes of files that belong to a backup."""
+"""The suffixes of the auxiliary files in a backup folder. These files are not listed as backups."""
 
 
 class Attributes(TypedDict, total=False):
@@ -41,7 +41,10 @@ def read(path: Path, content: str) -> Attributes:
 
 
 def write(path: Path, volume: VolumeId, notes: str | None, protected: bool | None) -> None:
-    """Change the attributes that are not ``None``. Empty notes are removed. Raises ``StorageError``."""
+    """Set the notes and the protection of a backup. Raises ``StorageError``.
+
+    ``None`` leaves an attribute unchanged. An empty string removes the notes.
+    """
     if not path.is_file():
         raise StorageError(f"volume '{volume}' does not exist ('{path}')")
     try:

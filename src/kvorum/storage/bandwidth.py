@@ -1,9 +1,10 @@
-"""Calculates the bandwidth limit of a disk copy from the ``bwlimit`` of the cluster and the storages. Pure.
+"""Calculates the bandwidth limit of a disk copy from the ``bwlimit`` settings. Pure.
 
-- A storage's own limit replaces that of the cluster, and a limit for the operation replaces the ``default``.
-- The smallest limit of all involved storages applies.
-- Users who may allocate on a storage (``Datastore.Allocate``) can request more than its limit, or no limit
-  (0). Everybody can request less.
+- The cluster and each storage can have a ``bwlimit``. A storage's limit overrides the cluster's.
+- Within one setting, the limit for a specific operation, such as ``clone``, overrides ``default``.
+- If a copy involves several storages, the smallest of their limits applies.
+- Any user can request a lower limit. A user with ``Datastore.Allocate`` on a storage can also request a
+  higher limit, or none.
 
 All values are in KiB/s. 0 means no limit.
 """

@@ -1,8 +1,8 @@
 """The ``btrfs`` kind: a directory on btrfs in which each raw disk is a subvolume.
 
 The volume ``100/vm-100-disk-0.raw`` is the file ``images/100/vm-100-disk-0/disk.raw``. Its snapshots are the
-read-only subvolumes ``images/100/vm-100-disk-0@NAME``. A clone shares its data with its base but does not
-depend on it, so either can be removed first. Everything else works like in a directory.
+read-only subvolumes ``images/100/vm-100-disk-0@NAME``. A clone of a raw disk shares blocks with the original
+but does not depend on it, so either can be removed first. Everything else works as in the ``dir`` kind.
 """
 
 from __future__ import annotations
@@ -175,9 +175,9 @@ class BtrfsStorage(DirectoryStorage):
         return super().path(volume).with_suffix("")
 
     async def _call(self, volume: VolumeId, calling: Callable[[], None]) -> None:
-        """Run a system call on a disk. The call completes even if the caller is cancelled.
+        """Run ``calling``, a blocking operation on a disk's subvolumes, in a thread.
 
-        Raises ``StorageError``.
+        The operation completes even if the caller is cancelled. Raises ``StorageError``.
         """
         try:
             await asyncio.shield(asyncio.to_thread(calling))
@@ -201,13 +201,14 @@ def _snapshots(top: Path) -> list[Path]:
 def _coming(top: Path) -> Path:
     """Returns the path of the temporary subvolume that a rollback uses.
 
-    The subvolume first holds the restored disk. After it is swapped with the disk, it holds the old content.
+    A rollback restores the snapshot into this subvolume, and then swaps it with the disk's subvolume. After
+    the swap, this path holds the disk's old content.
     """
     return top.with_name(f".{top.name}.rollback")
 
 
 def _roll_back(top: Path, snapshot: Path) -> None:
-    """Replace a disk by its snapshot. The disk exists at every moment, with the old or the new content."""
+    """Replace a disk with its snapshot atomically. An interruption leaves the old or the new content."""
     coming = _coming(top)
     with contextlib.suppress(FileNotFoundError):
         subvolumes.delete(coming)

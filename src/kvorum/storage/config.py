@@ -1,8 +1,10 @@
-"""storage.cfg: the storages of the cluster, as sections ``type: id`` with indented ``key value`` lines.
+"""Parses and edits storage.cfg, the file that defines the storages of the cluster.
 
-Unknown kinds, unknown keys, comments and the order are preserved, so an edit changes only its own lines. An
-error in a section is recorded in ``StorageEntry.wrong``. That storage can't be used until it is corrected;
-all others can. The file is refused only if it describes no storage at all.
+Each storage is a section with the header ``type: id`` and indented ``key value`` lines. An edit changes only
+the affected lines. It preserves comments, unknown kinds, unknown keys and the order of the lines.
+
+An error in a section is recorded in ``StorageEntry.wrong``, and makes only that storage unusable. The whole
+file is refused only if it has errors and defines no storage at all.
 """
 
 from __future__ import annotations
@@ -44,7 +46,10 @@ _FORMS: Mapping[str, tuple[Callable[[str], object], str]] = {
         f"numbers of KiB/s such as clone=1000, for {', '.join(bandwidth.OPERATIONS)}",
     ),
 }
-"""Maps each setting whose format is the same for all kinds to its parser and a text on the allowed values."""
+"""Maps a setting's name to its parser and a description of its allowed values.
+
+Only settings that have the same syntax in every kind of storage are listed.
+"""
 
 
 _TYPES = frozenset(KINDS) | {
@@ -63,9 +68,10 @@ _KEYS = frozenset({
     "skip-cert-verification", "smbversion", "snapshot-as-volume-chain", "sparse", "subdir",
     "tagged_only", "target", "thinpool", "username", "vgname", "zfs-base-path",
 })  # fmt: skip
-"""The names of the settings of all storage types in ``_TYPES``, as `POST /storage` lists them.
+"""The names of all known storage settings, including those of unsupported storage types.
 
-A line that begins with one of these names is never read as a section header.
+The names are the parameters of `POST /storage`. A line that begins with one of them is never read as a
+section header.
 """
 
 
@@ -96,7 +102,10 @@ class StorageConfig:
         return file.render()
 
     def get(self, storage: str) -> StorageEntry:
-        """Returns a storage's entry. For an unknown id, raises ``StorageError`` with the known ids."""
+        """Returns a storage's entry.
+
+        If the id is unknown, raises a ``StorageError`` that lists the known ids.
+        """
         for entry in self.entries:
             if entry.id == storage:
                 return entry

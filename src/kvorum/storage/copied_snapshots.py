@@ -1,7 +1,7 @@
 """Takes snapshots of small raw volumes by copying them to files such as ``vm-100-disk-1.raw@NAME``.
 
-Raw images do not support snapshots, but swtpm needs a raw file for the TPM's state. That file has only 4 MiB.
-All functions block.
+This is meant for a guest's TPM state. swtpm needs a raw file, and raw files have no internal snapshots. The
+state is only 4 MiB in size, so copying it is cheap. All functions block.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def copy_of(path: Path, name: str) -> Path:
 
 
 def take(path: Path, name: str) -> None:
-    """Takes a snapshot by copying the volume. Nothing may write to the volume meanwhile."""
+    """Take a snapshot by copying the volume. Nothing may write to the volume meanwhile."""
     coming = copy_of(path, f"{name}~")
     _copy(path, coming)
     coming.rename(copy_of(path, name))
@@ -45,12 +45,15 @@ def take(path: Path, name: str) -> None:
 
 
 def roll_back(path: Path, name: str) -> None:
-    """Copies a snapshot back into the volume. The volume's file keeps its owner. Can be repeated."""
+    """Copy a snapshot back into the volume's file, which keeps its owner.
+
+    An interrupted call can be repeated.
+    """
     _copy(copy_of(path, name), path)
 
 
 def delete(path: Path, name: str) -> bool:
-    """Removes a snapshot. Returns whether it existed."""
+    """Remove a snapshot. Returns whether it existed."""
     copy_of(path, f"{name}~").unlink(missing_ok=True)
     there = copy_of(path, name).exists()
     copy_of(path, name).unlink(missing_ok=True)

@@ -1,7 +1,8 @@
-"""Operations on the datasets of disks in a ZFS pool. Each can be repeated after an interruption.
+"""Renames, rolls back and destroys the ZFS datasets that hold guests' disks.
 
-Without zvols, each disk is a file in a mounted dataset, which must be unmounted for a rename or a rollback.
-All functions block.
+A disk is normally a zvol (a block device). With zfs-fuse, which has no zvols, a disk is a file in its own
+mounted dataset. That dataset must be unmounted for a rename or a rollback. All functions block, and can be
+repeated after an interruption.
 """
 
 from __future__ import annotations
@@ -16,14 +17,20 @@ from kvorum.storage import zfs
 from kvorum.storage.errors import StorageError
 
 BASE = "__base__"
-"""The snapshot of a template's disk on which its linked clones are based."""
+"""The name of the snapshot from which linked clones are made. Each disk of a template has one."""
 READING = "reading-"
-"""The prefix of temporary datasets for reading a snapshot."""
+"""The name prefix of the temporary clones through which a snapshot's data is read."""
 
 _MOUNTING = threading.Lock()
-"""Held while a dataset is briefly unmounted, so that activating the storage does not mount it too early."""
+"""The lock that is held while a dataset is unmounted for a rename or a rollback.
+
+It keeps ``mount_all`` from mounting the dataset in the middle of the operation.
+"""
 _BEING_READ: set[str] = set()
-"""The temporary datasets that this process is using. Any others are leftovers from before a restart."""
+"""The names of the temporary clones that this process is reading from.
+
+A temporary clone that is not in this set was left over when the daemon restarted.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +42,10 @@ class Datasets:
     """Whether the datasets are file systems rather than zvols."""
 
     def mount_all(self, is_disk: Callable[[str], bool]) -> None:
-        """Mount the datasets that a killed daemon left unmounted during a rename or a rollback."""
+        """Mount the dataset of every disk that is not mounted.
+
+        A dataset stays unmounted if the daemon is killed during a rename or a rollback.
+        """
         found = zfs.properties(("mounted",), self.pool, below=True)
         for name, told in found.items():
             if told["mounted"] == "no" and is_disk(name.rpartition("/")[2]):
@@ -74,16 +84,16 @@ class Datasets:
                 self._mount(dataset)
 
     def make_base(self, dataset: str, base: str) -> None:
-        """Rename a disk to its name as a template's disk, and create the snapshot for linked clones."""
+        """Turn a disk into a template's disk: rename it to ``base``, and take the snapshot ``BASE``."""
         if dataset != base:
             self.rename(dataset, base)
         if BASE not in zfs.snapshots(base):
             zfs.run("snapshot", f"{base}@{BASE}")
 
     def destroy(self, dataset: str) -> bool:
-        """Destroy a disk or snapshot, and any temporary clones of it that are left from before a restart.
+        """Destroy a disk or a snapshot. Returns whether it existed.
 
-        Returns whether the disk or snapshot existed.
+        A restart of the daemon may have left temporary clones of it behind. These are destroyed first.
         """
         for name, told in zfs.properties(("origin",), self.pool, below=True).items():
             last = name.rpartition("/")[2]
@@ -122,5 +132,5 @@ def end_reading(pool: str, name: str) -> None:
 
 
 def _is_of(origin: str, dataset: str) -> bool:
-    """Returns whether the snapshot ``origin`` is ``dataset`` itself or a snapshot of ``dataset``."""
+    """Returns whether a clone with this ``origin`` depends on ``dataset``, which is a disk or a snapshot."""
     return dataset in (origin, origin.partition("@")[0])

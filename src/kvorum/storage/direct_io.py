@@ -1,7 +1,7 @@
 """Decides whether QEMU can use a file without the host's page cache (O_DIRECT).
 
-With O_DIRECT, a copy is on disk as soon as it is finished. It also takes less work, because the data is not
-first copied to the cache and flushed later.
+When an image is copied with O_DIRECT, the data goes straight to disk, so nothing is left to flush at the end.
+The host also saves the work of copying the data into its cache first.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ _BLOCK_BYTES = 4096
 
 
 def takes_direct_io(path: Path, format: str) -> bool:
-    """Returns whether QEMU can use a file with O_DIRECT; ``False`` if it does not exist. Blocks.
+    """Returns whether QEMU can use a file with O_DIRECT; ``False`` if the file does not exist. Blocks.
 
-    On file systems that only allow whole blocks, QEMU refuses raw data that does not end with a complete
-    block.
+    The result is also ``False`` for a raw file whose size is not a multiple of 4096 bytes. Some file systems
+    allow direct I/O only in whole blocks, and QEMU refuses such a file on them.
     """
     try:
         if format == "raw" and path.is_file() and path.stat().st_size % _BLOCK_BYTES:
@@ -32,7 +32,8 @@ def takes_direct_io(path: Path, format: str) -> bool:
 def guests_take_direct_io(path: Path, format: str) -> bool:
     """Returns whether QEMU can use a file with O_DIRECT as a guest's drive. Blocks.
 
-    The result is ``False`` for a file on btrfs that has checksums. A guest may change a buffer while the host
-    writes it. The checksum then does not match, and btrfs refuses to read the data.
+    The result is ``False`` for a file that btrfs keeps checksums for. With O_DIRECT, a guest can change a
+    buffer while the host is writing it to disk. The stored checksum then does not match the data, and btrfs
+    refuses to read that data.
     """
     return takes_direct_io(path, format) and not subvolumes.keeps_checksums(path)

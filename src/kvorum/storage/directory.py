@@ -1,9 +1,11 @@
 """The ``dir`` kind: images are files in a directory, ``images/VMID/vm-VMID-disk-N.FORMAT``.
 
-With ``shared 1``, the administrator declares that all nodes see the same directory (such as a manually
-mounted NFS, or a cluster file system). Each guest's QEMU runs with its own uid. So ``images`` and the guests'
-folders have the mode 0711: every uid can traverse them, but only root can list them. The files belong to the
-guest's uid (see guests.md).
+With ``shared 1``, the administrator declares that all nodes see the same directory, such as a manually
+mounted NFS export or a cluster file system.
+
+Each guest's QEMU runs with its own uid, which owns the guest's disk files (see docs/design/guests.md). So
+that QEMU can reach these files, ``images`` and the guests' folders have the mode 0711. Every uid can traverse
+the folders, but only root can list them.
 """
 
 from __future__ import annotations
@@ -46,7 +48,7 @@ FOLDER_KEYS = (
 
 _FORMATS = ("raw", "qcow2")
 _VMDK = re.compile(r"\d+/[A-Za-z0-9_.-]+\.vmdk")
-"""Matches the name of a disk in VMware's format. Such a disk can only be imported into a new disk."""
+"""Matches the name of a disk in VMware's format. Such a disk can only be the source of an import."""
 _ARCHIVE = re.compile(r"\.((?:vma|tar|tgz)(?:\.(?:zst|gz|lzo|bz2))?)$")
 """Matches the extension of a backup archive, including its compression, such as ``.vma.zst``."""
 _FOLDERS = {
@@ -300,11 +302,11 @@ class DirectoryStorage(DiskStorage):
         return disk
 
     def _resting_on(self, base: DiskName) -> list[VolumeId]:
-        """Returns the linked clones of a base. Finds them by reading the backing file of each qcow2 image."""
+        """Returns the linked clones of a base, by checking which backing file each qcow2 header names."""
         found = []
         for path in sorted(self._images.glob("[0-9]*/*.qcow2")):
             disk = DiskName.parse(f"{path.parent.name}/{path.name}")
-            with contextlib.suppress(OSError):  # it was just removed
+            with contextlib.suppress(OSError):  # the file was just removed
                 if disk and disk.on(qcow2.backing_file(path)).parent == base.file:
                     found.append(VolumeId(self.id, str(replace(disk, parent=base.file))))
         return found
@@ -329,7 +331,7 @@ class DirectoryStorage(DiskStorage):
         if (not content or "images" in content) and "images" in self.entry.content:
             for path in self._image_files(vmid):
                 if disk := DiskName.parse(self._image_name(path)):
-                    with contextlib.suppress(OSError):  # it was just removed
+                    with contextlib.suppress(OSError):  # the file was just removed
                         disk = disk.on(disk_files.backing(path, disk.format))
                     volumes += self._volume(path, str(disk), "images", disk.format, disk.folder, disk.parent)
         for kind in _FOLDERS:
@@ -344,10 +346,10 @@ class DirectoryStorage(DiskStorage):
         return sorted(volumes, key=lambda volume: volume.volid)
 
     def _backup(self, path: Path, vmid: int | None) -> list[Volume]:
-        """Returns a backup file as a list of one ``Volume``.
+        """Returns a list with the ``Volume`` for a backup file, or an empty list if the file is not a backup.
 
-        The list is empty if the file is not a backup, or if ``vmid`` is given and the backup is not that
-        guest's. The guest id and the time are taken from the file name.
+        The guest id and the time are taken from the file name. If ``vmid`` is given, the list is also empty
+        for the backups of other guests.
         """
         if path.suffix in attributes.SUFFIXES:
             return []
@@ -364,7 +366,7 @@ class DirectoryStorage(DiskStorage):
         return found
 
     def _image_files(self, vmid: int | None) -> Iterable[Path]:
-        """Returns the paths of the images of one guest, or of all."""
+        """Returns the paths of the disk images of guest ``vmid``, or of all guests if it is ``None``."""
         return self._images.glob(f"{'[0-9]*' if vmid is None else vmid}/*")
 
     def _image_name(self, path: Path) -> str:
@@ -374,7 +376,7 @@ class DirectoryStorage(DiskStorage):
     def _volume(
         self, path: Path, name: str, content: str, format: str, vmid: int | None, parent: str = ""
     ) -> list[Volume]:
-        """Returns a file as a list of one ``Volume``; empty if it is gone or is not a regular file."""
+        """Returns a list with the ``Volume`` for a regular file. For any other path, the list is empty."""
         try:
             stat = path.stat()
             size = disk_files.virtual_size(path, format, stat.st_size)

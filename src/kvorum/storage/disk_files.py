@@ -1,7 +1,8 @@
-"""Operations on disks that are files: folders, sizes, renaming and removing. All functions block.
+"""Creates folders for disk image files, and measures, renames and removes the files. All functions block.
 
-Renaming and removing are durable when they return, because the caller removes its record of the operation
-right afterwards.
+A rename or a removal is flushed to disk (fsync) before the function returns. This is necessary because the
+caller then deletes its crash-recovery record. Without that record, an operation lost in a power failure would
+never be repeated.
 """
 
 from __future__ import annotations
@@ -22,12 +23,15 @@ def virtual_size(path: Path, format: str, file_size: int) -> int:
 
 
 def backing(path: Path, format: str) -> str:
-    """Returns the backing file of an image. Raw data has none, whatever a guest has written there."""
+    """Returns the backing file of a qcow2 image, or "" if it has none.
+
+    For a raw image, the result is always "", even if the guest has written a qcow2 header to its disk.
+    """
     return qcow2.backing_file(path) if format == "qcow2" else ""
 
 
 def make_folder(folder: Path) -> None:
-    """Create a guest's folder with mode 0711, so that every uid can traverse it but only we can list it."""
+    """Create a guest's folder with mode 0711: every uid can traverse it, but only its owner can list it."""
     folder.mkdir(parents=True, exist_ok=True)
     for directory in (folder, folder.parent):
         if directory.stat().st_uid == os.geteuid():
@@ -56,7 +60,7 @@ def rename(old: Path, new: Path) -> None:
 
 
 def remove(path: Path, is_disk: bool) -> bool:
-    """Remove a file, and a disk's folder if it is then empty. Returns whether the file existed."""
+    """Remove a file, and return whether it existed. With ``is_disk``, also remove its folder if empty."""
     there = True
     try:
         try:

@@ -1,8 +1,10 @@
-"""Parses and builds the names of disks on file-based storages.
+"""Parses and builds the names of disks on file-based storages. Pure.
 
-The format is ``VMID/vm-VMID-disk-N.FORMAT``. A template's disk is ``100/base-100-disk-0.qcow2``. The name of
-a linked clone begins with its base: ``100/base-100-disk-0.qcow2/101/vm-101-disk-0.qcow2``, and its file is
-``101/vm-101-disk-0.qcow2``. So a configuration shows which disks depend on which. Pure.
+- An ordinary disk is named ``VMID/vm-VMID-disk-N.FORMAT``.
+- A template's disk, called a base, has a name such as ``100/base-100-disk-0.qcow2``.
+- A linked clone's name is the name of its base, followed by the clone's own file:
+  ``100/base-100-disk-0.qcow2/101/vm-101-disk-0.qcow2``. So a guest's configuration shows which base each
+  disk depends on.
 """
 
 from __future__ import annotations
@@ -22,11 +24,11 @@ class DiskName:
     """The parts of a disk's name."""
 
     folder: int
-    """The guest in whose folder the file is."""
+    """The id of the guest whose folder contains the file."""
     vmid: int
     """The guest id in the file name. It may differ from ``folder`` if a user chose the name."""
     rest: str
-    """``disk-0``, ``state-NAME``, or a name chosen by a user."""
+    """The part of the name after the guest id: ``disk-0``, ``state-NAME``, or a text chosen by a user."""
     format: str
     is_base: bool = False
     parent: str = ""
@@ -63,20 +65,23 @@ class DiskName:
     def handed_to(self, vmid: int, rest: str = "") -> DiskName:
         """Returns the name that the disk has after it is reassigned to guest ``vmid``.
 
-        A name chosen by a user is kept, unless ``rest`` is given.
+        For guest 101, ``100/vm-100-disk-0.raw`` becomes ``101/vm-101-disk-0.raw``. A file name whose guest id
+        differs from its folder was chosen by a user and is kept: ``100/vm-999-data.raw`` becomes
+        ``101/vm-999-data.raw``. With ``rest="disk-3"``, either one becomes ``101/vm-101-disk-3.raw``.
         """
         named = vmid if rest or self.vmid == self.folder else self.vmid
         return replace(self, folder=vmid, vmid=named, rest=rest or self.rest)
 
     def on(self, backing_file: str) -> DiskName:
-        """Returns this name with ``parent`` set from the backing file in the image's header.
+        """Returns a copy of this name whose ``parent`` is the base that ``backing_file`` refers to.
 
-        ``parent`` is empty unless the backing file is a base on the same storage.
+        ``backing_file`` comes from the image's qcow2 header. If it is not a base on the same storage,
+        ``parent`` is empty.
         """
         match = _BACKING.fullmatch(backing_file)
         return replace(self, parent=match["base"] if match else "")
 
     @property
     def backing_file(self) -> str:
-        """The backing file that the image must have, or "" for none."""
+        """The backing file that a linked clone's qcow2 header must name, or "" for other disks."""
         return f"../{self.parent}" if self.parent else ""

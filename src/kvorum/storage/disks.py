@@ -1,9 +1,11 @@
 """Creates guests' disks, in the same way for every kind of storage.
 
-The steps are: check the request, choose a name, record the name, create the disk and fill it. If a step
-fails, the disk is removed. Each kind of storage defines how its disks are named, which disk numbers are in
-use, and how a disk is created atomically, so that two callers can't get the same disk. External programs run
-in a thread, with a deadline.
+The steps are: check the request, choose a name, record the name for crash recovery, create the disk and fill
+it. If a step fails, the disk is removed. External programs never block the event loop. They run with a
+deadline, except when they copy an image.
+
+Each kind of storage defines how its disks are named, which disk numbers are in use, and how a disk is
+created. The creation must be atomic, so that two callers can't get the same disk.
 """
 
 from __future__ import annotations
@@ -27,13 +29,16 @@ _NUMBER = re.compile(r"(?:vm|base)-\d+-disk-(\d+)")
 
 
 class DiskStorage(StorageKind):
-    """A storage on which guests' disks are created one by one, with the first free number."""
+    """The base class of storages that hold guests' disks. A new disk gets the guest's first free number."""
 
     # Hooks for the kinds of storage
 
     @abstractmethod
     def _disk_name(self, vmid: int, base: str, format: str) -> str:
-        """Returns the volume name of a new disk. ``base`` is ``vm-VMID-disk-N`` or the requested name."""
+        """Returns the volume name of a new disk.
+
+        ``base`` is the stem of the name: either ``vm-VMID-disk-N``, or a name that the user has requested.
+        """
 
     @abstractmethod
     def _taken(self, vmid: int) -> frozenset[int]:
@@ -41,10 +46,13 @@ class DiskStorage(StorageKind):
 
     @abstractmethod
     def _claim(self, volume: VolumeId, size_bytes: int) -> None:
-        """Create an empty disk. Blocks. Raises ``FileExistsError`` if it exists, or another ``OSError``."""
+        """Create an empty disk atomically. Blocks.
+
+        Raises ``FileExistsError`` if the disk already exists, and another ``OSError`` for other failures.
+        """
 
     async def _lay_out(self, volume: VolumeId, size_bytes: int) -> None:
-        """Turn a new empty disk into an image of this size."""
+        """Initialize the disk that ``_claim`` has created as an empty image of ``size_bytes``."""
         format = self.format(volume)
         await images.create(self.path(volume), format, size_bytes, self._preallocation(format))
 
@@ -147,10 +155,10 @@ class DiskStorage(StorageKind):
         base: str = "",
         claim: Callable[[VolumeId], None] | None = None,
     ) -> VolumeId:
-        """Create an empty disk named ``name``, or with the first free number.
+        """Create an empty disk and return its id. Without a ``name``, the disk gets the first free number.
 
-        ``base`` is the name of a linked clone's base. If ``claim`` is given, it creates the disk instead of
-        ``_claim``, and must raise the same errors.
+        For a linked clone, ``base`` is the name of the template's disk. ``claim`` is an optional function
+        that creates the disk in place of ``_claim``. It must raise the same errors as ``_claim``.
         """
 
         def empty(volume: VolumeId) -> None:
@@ -210,7 +218,10 @@ def numbers(names: Iterable[str]) -> frozenset[int]:
 
 
 def still_needed(volume: VolumeId, resting: Sequence[VolumeId], most: int = 3) -> StorageError:
-    """Returns the error for removing a base that still has linked clones. Lists at most ``most`` of them."""
+    """Returns the error for an attempt to remove a base that still has linked clones.
+
+    ``resting`` contains the clones. The message lists the first ``most`` of them.
+    """
     more = f" and {len(resting) - most} more" if len(resting) > most else ""
     listed = ", ".join(f"'{each}'" for each in resting[:most]) + more
     return StorageError(
@@ -220,21 +231,21 @@ def still_needed(volume: VolumeId, resting: Sequence[VolumeId], most: int = 3) -
 
 
 def keeps_its_name(volume: VolumeId) -> StorageError:
-    """Returns the error for moving a template's disk to another guest."""
+    """Returns the error for an attempt to reassign a template's disk to another guest."""
     return StorageError(
         f"'{volume}' is the disk of a template and can't be renamed, because linked clones may need it"
     )
 
 
 def no_base(volume: VolumeId) -> StorageError:
-    """Returns the error for turning a linked clone into a base."""
+    """Returns the error for an attempt to turn a linked clone into a template's disk."""
     return StorageError(
         f"'{volume}' is a linked clone and can't be the base of other clones; make a full clone first"
     )
 
 
 def only_on_bases(storage: str, volume: VolumeId) -> StorageError:
-    """Returns the error for a linked clone of a disk that is not a base."""
+    """Returns the error for an attempt to make a linked clone of anything but a template's disk."""
     return StorageError(
         f"storage '{storage}' can only make linked clones of templates, and '{volume}' is not the disk "
         "of a template; make a full clone"

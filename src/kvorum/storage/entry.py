@@ -10,7 +10,7 @@ from kvorum.core import property_string
 from kvorum.core.sections import Section
 
 NETWORK_TYPES = frozenset(("cifs", "nfs"))
-"""The storage types on file servers. All nodes see the same data, and mount it below ``MOUNTS``."""
+"""The storage types on file servers. They are always shared, and by default mounted below ``MOUNTS``."""
 MOUNTS = "/mnt/pve"
 
 
@@ -22,14 +22,17 @@ class StorageEntry:
     id: str
     options: Mapping[str, str]
     section: Section | None = field(default=None, compare=False, repr=False)
-    """The section in storage.cfg, or ``None`` if the storage is not there yet."""
+    """The storage's section in storage.cfg, or ``None`` if the storage is not in the file yet."""
     wrong: str = field(default="", compare=False)
     """The message for an error in the storage's settings, or "" if the settings are valid.
 
     The message names the file, the line, the key and the allowed values.
     """
     notice: str = field(default="", compare=False)
-    """A warning that leaves the storage usable, such as an ignored setting or a bad line near its section."""
+    """A warning about storage.cfg, or "" if there is none. The storage remains usable.
+
+    Examples are an ignored setting, or an invalid line near the storage's section.
+    """
 
     @property
     def line(self) -> int:
@@ -69,7 +72,7 @@ class StorageEntry:
 
 
 def words(text: str) -> list[str]:
-    """Returns the words of a list, separated by commas, semicolons or blanks."""
+    """Returns the items of a text, split at commas, semicolons and whitespace."""
     return [word for word in re.split(r"[,;\s]+", text) if word]
 
 
@@ -79,9 +82,9 @@ def flag(text: str | None) -> bool:
 
 
 def is_on(text: str | None) -> bool:
-    """Parses a boolean option like ``flag``, but returns ``False`` for an invalid value instead of raising.
+    """Returns the value of a boolean option, or ``False`` if the value is invalid.
 
-    ``StorageEntry.wrong`` reports the invalid value.
+    Unlike ``flag``, this never raises. An invalid value is reported in ``StorageEntry.wrong``.
     """
     try:
         return flag(text)

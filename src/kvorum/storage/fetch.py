@@ -20,11 +20,14 @@ MAX_REDIRECTS = 5
 CHUNK_BYTES = 64 << 10
 
 May = Callable[[str], bool]
-"""A function that says whether a download may connect to an IP address. Redirects are checked too."""
+"""A function that returns whether a download may connect to an IP address.
+
+It is called for each connection, including those after a redirect. It is not called if a proxy is used.
+"""
 
 
 def anywhere(address: str) -> bool:
-    """Allow all addresses. This is the check for root."""
+    """Returns ``True`` for every address. This is the ``May`` function for root's downloads."""
     return True
 
 

@@ -1,9 +1,12 @@
-"""Records volumes and files that are being created and belong to no guest's configuration.
+"""Tracks volumes and files while they are being created, and removes those that were left incomplete.
 
-This covers allocations, copies, uploads and downloads. A record is written to this node's disk before the
-first byte, and is removed when the volume or file is complete. So a record that still exists after a failure
-or a restart of the daemon marks something incomplete, which is then removed. Volumes created for a guest are
-recorded in ``guests.volumes`` instead, where the guest's configuration decides whether they are kept.
+This covers allocations, copies, uploads and downloads that belong to no guest's configuration. Before such an
+operation begins, a record is written to this node's disk. The record is deleted when the operation succeeds.
+If a record still exists after a failure or a restart of the daemon, its volume or file is incomplete and is
+removed.
+
+Volumes that are created for a guest are tracked by ``guests.volumes`` instead. For those, the guest's
+configuration decides whether they are kept.
 """
 
 from __future__ import annotations
@@ -28,7 +31,10 @@ REMOVE_DEADLINE_S = 30.0
 
 
 class Note(msgspec.Struct, frozen=True, kw_only=True):
-    """The record of a volume or a file. Fields may only be added, because later versions must read it."""
+    """The record of a volume or a file that is being created.
+
+    Later versions of Kvorum must be able to read it. Add fields, but never rename or remove one.
+    """
 
     volume: str = ""
     file: str = ""
@@ -73,16 +79,19 @@ class HalfMade:
         return intent
 
     def whole(self, intent: Intent[Note]) -> None:
-        """Remove the record of a volume or file that is now complete or has been removed. Blocks.
+        """Delete the record of a volume or file that is now complete or has been removed. Blocks.
 
-        This must be durable: if the record reappeared after a power failure, a complete volume would be
-        removed.
+        The deletion must be durable. If the record reappeared after a power failure, ``settle`` would remove
+        a complete volume.
         """
         intent.remove()
         self._intents.end(intent)
 
     def leave(self, intent: Intent[Note]) -> None:
-        """Leave an incomplete volume or file that can't be removed now for ``settle`` to remove later."""
+        """Hand an incomplete volume or file over to ``settle``, which removes it later.
+
+        Call this if the volume or file can't be removed now. Its record is kept.
+        """
         self._intents.end(intent)
 
     @property
@@ -98,10 +107,10 @@ class HalfMade:
         return [record for _, record in await asyncio.to_thread(self._intents.unfinished)]
 
     async def settle(self, tell: Tell | None = None) -> None:
-        """Remove the volumes and files that a failure or a restart of the daemon left incomplete.
+        """Remove the volumes and files that were left incomplete by a failure or a restart of the daemon.
 
-        Each removal and each failure is reported to ``tell``, or else to the log. If a volume or file can't
-        be removed now, its record is kept for the next call.
+        Each removal and each failure is reported to ``tell``, or logged if ``tell`` is not given. If a volume
+        or file can't be removed now, its record is kept for the next call.
         """
         await self._intents.finish(lambda found: self._remove(found, tell or log.info), tell)
 

@@ -1,6 +1,7 @@
-"""Creates, enlarges and copies disk images, and their snapshots, with qemu-img.
+"""Creates, enlarges and copies disk images with qemu-img, and manages their internal snapshots.
 
-``inspection`` checks an image of unknown origin before it is used here.
+An image of unknown origin must be checked with the module ``inspection`` before it is passed to these
+functions.
 """
 
 from __future__ import annotations
@@ -50,9 +51,9 @@ async def grow(path: Path, format: str, size_bytes: int) -> None:
 
 
 async def overlay(path: Path, base: str, base_format: str) -> None:
-    """Create a qcow2 image with a backing file, whose path is relative to the image.
+    """Create a qcow2 image at ``path`` with the backing file ``base``. Raises ``StorageError``.
 
-    Raises ``StorageError``.
+    ``base`` is a path relative to the new image's folder.
     """
     try:
         await qemu_img.run(
@@ -78,8 +79,8 @@ async def delete_snapshot(path: Path, name: str) -> None:
 
 
 async def _snapshot(flag: str, verb: str, path: Path, name: str) -> None:
-    # After an interruption, the image has its old or new state, and at worst leaked clusters: QEMU writes
-    # reference counts before the tables that need them.
+    # If qemu-img is interrupted, the image is left in either its old or its new state. At worst, some
+    # clusters are leaked, because QEMU writes reference counts before the tables that depend on them.
     try:
         image = f"driver=qcow2,file.driver=file,file.filename={str(path).replace(',', ',,')}"
         await qemu_img.run(["snapshot", "--image-opts", "-q", flag, name, image], SNAPSHOT_TIMEOUT_S)
@@ -98,15 +99,15 @@ async def convert(
     size_bytes: int = 0,
     progress: Progress = lambda fraction: None,
 ) -> None:
-    """Copy an image, or its first ``size_bytes``, to a target.
+    """Copy an image with ``qemu-img convert``. If ``size_bytes`` is given, copy only that many bytes.
 
-    ``target`` contains qemu-img's output options followed by the destination, such as
-    ``("-O", "qcow2", "/path")``. The copy has no deadline, and cancelling the call kills qemu-img. Raises
-    ``StorageError`` if the copy fails, or if the file system of the source or the target stops answering.
+    ``target`` contains qemu-img's output options followed by the destination, such as ``("-O", "qcow2",
+    "/path")``. The copy has no deadline, and cancelling the call kills qemu-img. Raises ``StorageError`` if
+    the copy fails, or if the file system of the source or the target stops answering.
 
-    A snapshot inside the image can be copied while QEMU writes to the image, since the data of a snapshot is
-    never overwritten (QEMU's qcow2.txt). A raw image is cloned with a reflink instead of copied if the file
-    system supports it.
+    ``snapshot`` selects an internal snapshot to copy. QEMU may write to the image meanwhile, since it never
+    overwrites the data of a snapshot (QEMU's qcow2.txt). A copy from raw to raw is made as a reflink if the
+    file system supports that.
     """
     if (
         isinstance(source, Path)

@@ -1,4 +1,7 @@
-"""Checks whether a QEMU on this node has a file or block device open, so that no disk in use is removed."""
+"""Checks whether a QEMU process on this node has a file or block device open.
+
+Storages run this check before they remove a disk.
+"""
 
 from __future__ import annotations
 

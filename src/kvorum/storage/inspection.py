@@ -1,7 +1,7 @@
 """Inspects disk images, and refuses those that refer to other files.
 
-Image formats can refer to other files (backing files, data files, VMDK extents), and a guest must not be able
-to read the host's files through its disk. So a file is not trusted before it was checked here.
+An image can name other files: a backing file, a data file or a VMDK extent. A crafted image could use this to
+let a guest read the host's files through its disk. So no image is trusted until this module has checked it.
 """
 
 from __future__ import annotations
@@ -24,7 +24,10 @@ FORMATS = ("raw", "qcow2", "vmdk", "vdi", "vhdx", "vpc")
 _READ_ERRORS = tuple(
     map(os.strerror, (errno.EIO, errno.EACCES, errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.ESTALE))
 )
-"""The endings of qemu-img's message if a read has failed. Its exit status is the same for a bad image."""
+"""The texts that end qemu-img's error message when it can't read a file, such as "Input/output error".
+
+qemu-img has the same exit status for a read error and for an invalid image, so the message must be checked.
+"""
 
 
 class ImageSnapshot(msgspec.Struct, frozen=True):
@@ -64,11 +67,15 @@ async def inspect(path: Path, format: str | None = None, *, timeout: float = INF
 
 
 async def check_importable(path: Path | Part, *, raw: bool = False) -> ImageInfo:
-    """Check that a file of unknown origin is a disk image that refers to no other file. Only reads.
+    """Check that a file of unknown origin is a self-contained disk image, and return its ``ImageInfo``.
 
-    With ``raw``, the caller declares that the file is a raw image, so it needs no partition table or file
-    system. Raises ``NotADiskImage`` with the reason: not a regular file, an unknown format, a reference to
-    another file, or raw data without a partition table or file system.
+    The file is only read. Raises ``NotADiskImage`` in these cases:
+
+    - The path is neither a readable file nor a block device.
+    - The image is empty, or its format is not in ``FORMATS``.
+    - The image refers to another file.
+    - The image is raw, and shows no partition table or file system. With ``raw``, the caller vouches for a
+      raw image, and this check is skipped.
     """
     if isinstance(path, Part):
         info = await _inspect_part(path)
@@ -101,9 +108,10 @@ async def check_importable(path: Path | Part, *, raw: bool = False) -> ImageInfo
 
 
 async def _inspect_part(part: Part) -> ImageInfo:
-    """Inspect an image inside an OVA. Refuses VMDK descriptor files and unknown data without opening them.
+    """Inspect an image inside an OVA.
 
-    Only formats that keep their data in the image itself are passed to qemu-img.
+    The first bytes are checked before qemu-img runs, so that qemu-img only opens formats that keep their data
+    in the image itself. VMDK descriptor files and unrecognized data raise ``NotADiskImage``.
     """
     head = await asyncio.to_thread(_head, part, 128)
     if not head.startswith((b"KDMV", b"QFI\xfb", b"vhdxfile")) and head[0x40:0x44] != b"\x7f\x10\xda\xbe":
@@ -126,9 +134,10 @@ async def _inspect_part(part: Part) -> ImageInfo:
 
 
 async def check_own(path: Path, format: str, backing_file: str) -> None:
-    """Check that one of our own images refers to no other file than the expected backing file.
+    """Check that an image on a storage refers to no unexpected file.
 
-    Raises ``NotADiskImage`` with the name of the other file.
+    ``backing_file`` is the expected backing file, or "" for none. Raises ``NotADiskImage`` if the image has a
+    different backing file, or keeps its data in another file.
     """
     info = await inspect(path, format)
     named = info.backing_filename or ""
@@ -169,7 +178,10 @@ def _foreign_file(path: Path | Part, info: ImageInfo) -> str | None:
 
 
 def _is_itself(source: Path | Part, named: str) -> bool:
-    """Returns whether the extent file ``named`` is the image itself. For a ``Part``, ``named`` is JSON."""
+    """Returns whether ``named``, the file name of a VMDK extent, refers to the image itself.
+
+    For an image inside an OVA, QEMU reports this file name as JSON (see ``_PartTold``).
+    """
     if not isinstance(source, Part):
         return Path(named) == source
     try:
@@ -188,7 +200,7 @@ class _FileTold(msgspec.Struct):
 
 
 class _PartTold(msgspec.Struct):
-    """The JSON file name with which QEMU refers to a byte range of a file."""
+    """A byte range of a file, as QEMU describes it in a ``json:`` file name."""
 
     offset: int
     size: int
@@ -211,7 +223,7 @@ _SIGNATURES: tuple[tuple[int, bytes], ...] = (
 
 
 def _head(source: Path | Part, length: int) -> bytes:
-    """Returns the first bytes of a file, or of a part of one."""
+    """Returns the first ``length`` bytes of a file, which may be inside an OVA."""
     at, size = (source.offset, source.size) if isinstance(source, Part) else (0, length)
     try:
         with (source.path if isinstance(source, Part) else source).open("rb") as file:
@@ -222,7 +234,11 @@ def _head(source: Path | Part, length: int) -> bytes:
 
 
 def _looks_like_a_disk(path: Path | Part) -> bool:
-    """Returns whether raw data begins like a disk, or has only zeros in its first MiB (an empty disk)."""
+    """Returns whether raw data looks like a disk.
+
+    The size must be a multiple of 512 bytes. The first MiB must contain a known signature, such as that of a
+    partition table or a file system, or else only zeros (an empty disk).
+    """
     head = _head(path, 1 << 20)
     if isinstance(path, Part):
         size = path.size

@@ -1,7 +1,8 @@
-"""The interface of every kind of storage.
+"""Defines ``StorageKind``, the interface that every kind of storage implements.
 
-``Capabilities`` describes what a storage can do, so that callers don't depend on specific kinds. Methods that
-access the storage may take long or hang with it, so callers must set deadlines.
+``Capabilities`` describes what a storage can do, so that callers don't depend on specific kinds. A method
+that accesses the storage may take a long time, and hangs if the storage hangs. Callers must therefore set
+deadlines.
 """
 
 from __future__ import annotations
@@ -29,8 +30,9 @@ T = TypeVar("T")
 Reserving: TypeAlias = Callable[[VolumeId | None], None]
 """A callback that receives a volume's id just before the volume is created, so that the caller can record it.
 
-It receives ``None`` if another caller has taken that name in the meantime; the existing volume then belongs
-to the other caller. The callback is called in a thread and may block.
+If another operation takes that name first, the callback is called again with ``None``. The caller must then
+drop its record, because the volume belongs to the other operation. The callback runs in a thread and may
+block.
 """
 
 
@@ -42,7 +44,10 @@ class SnapshotBy(Enum):
     """The component that takes the snapshot of a volume while a running guest uses it."""
 
     QEMU = "qemu"
-    """QEMU takes the snapshot, inside the image. ``StorageKind.snapshot`` works only on closed volumes."""
+    """QEMU takes the snapshot, inside the image.
+
+    ``StorageKind.snapshot`` works only while no QEMU has the volume open.
+    """
     STORAGE = "storage"
     """The storage takes the snapshot. The caller must first pause and flush the guest's writes."""
 
@@ -58,26 +63,26 @@ class Capabilities:
     snapshots: frozenset[str] = frozenset()
     """The formats for which the storage supports snapshots."""
     snapshots_by: SnapshotBy = SnapshotBy.QEMU
-    """The program that takes snapshots of a volume in use.
+    """Whether QEMU or the storage takes the snapshots of a volume that is in use.
 
-    Rollbacks are always done by the storage, while the volume is closed.
+    Rollbacks are always done by the storage, while no QEMU has the volume open.
     """
     copied_snapshots: frozenset[str] = frozenset()
     """The formats whose snapshots are copies of the file. This is only for small volumes, like TPM state."""
     clones: frozenset[str] = frozenset()
-    """The formats that a template's disk (a base) may have for the storage to make linked clones of it."""
+    """The formats of template disks (bases) from which the storage can make linked clones."""
     snapshot_clones: bool = False
-    """Whether linked clones of snapshots are possible, and not only of bases."""
+    """Whether linked clones can be made from snapshots, as well as from templates' disks."""
     thin: bool = False
     """Whether space is allocated when data is written, and not when the volume is created."""
     owners: bool = True
     """Whether a guest's uid can be made the owner of a file. If not, only root can open the files."""
 
     def snapshots_of(self, format: str, *, small: bool = False) -> SnapshotBy | None:
-        """Returns whether QEMU or the storage takes snapshots of a volume in use with this format.
+        """Returns who takes the snapshots of a running guest's volume in ``format``: QEMU or the storage.
 
-        Returns ``None`` if the format has no snapshots. ``small`` says that the volume is small enough for
-        ``copied_snapshots``.
+        Returns ``None`` if the storage has no snapshots for this format. Set ``small`` if the volume is small
+        enough to be snapshotted by copying its file (see ``copied_snapshots``).
         """
         if format in self.snapshots:
             return self.snapshots_by
@@ -186,7 +191,7 @@ class StorageKind(ABC):
 
     @property
     def silence(self) -> str:
-        """The error message for when this storage does not answer; empty to use a generic message."""
+        """The error message to show if this storage does not answer, or "" to use a generic message."""
         return ""
 
     @property
@@ -205,17 +210,18 @@ class StorageKind(ABC):
         """
 
     async def while_it_answers(self, work: Coroutine[Any, Any, T]) -> T:
-        """Awaits ``work`` and returns its result. Use this when other programs access the storage's files.
+        """Await ``work`` while watching the storage, and return the result of ``work``.
 
-        If the storage is on a server that stops answering, this cancels the work and raises ``StorageError``.
+        If the storage's server stops answering, this cancels the work and raises ``StorageError``. Use it for
+        work in which an external program accesses the storage's files and could hang.
         """
         return await work
 
     async def access(self, function: Callable[..., T], *arguments: object) -> T:
-        """Runs a blocking function that accesses this storage's files, and returns its result.
+        """Run a blocking function that accesses this storage's files, and return its result.
 
-        The function may run in another process, so it must be defined at module level. Raises the function's
-        exceptions, and ``StorageError`` if the storage does not answer.
+        The function may run in another process, so it must be defined at module level. Its exceptions are
+        passed on to the caller. Raises ``StorageError`` if the storage does not answer.
         """
         return await asyncio.to_thread(function, *arguments)
 
@@ -238,7 +244,7 @@ class StorageKind(ABC):
     def check_new(self, format: str | None = None) -> str:
         """Returns the format for a new image: ``format`` if given, else the storage's default. Does no I/O.
 
-        Raises ``StorageError`` if the storage does not allow images, or not this format.
+        Raises ``StorageError`` if the storage does not allow disk images, or does not support the format.
         """
 
     @abstractmethod
@@ -264,24 +270,24 @@ class StorageKind(ABC):
         """
 
     async def reclaim(self, say: Callable[[str], None]) -> None:  # noqa: B027  # most kinds need only ``free``
-        """Free the space of removed backups. This may take long, so call it once after several removals.
+        """Free the space of removed backups. Raises ``StorageError``.
 
-        Raises ``StorageError``.
+        This may take a long time, so remove several backups first and then call it once.
         """
 
     def handed_to(self, volume: VolumeId, vmid: int, rest: str = "") -> VolumeId:
-        """Returns the id that a volume gets when it is reassigned to guest ``vmid``. Raises ``StorageError``.
+        """Returns the id that a volume gets when it is reassigned to guest ``vmid``.
 
-        ``rest`` replaces the part of the name after the guest id, such as ``disk-3``. A base image can't be
-        renamed, since linked clones may depend on it.
+        If ``rest`` is given, such as ``disk-3``, it replaces the part of the name after the guest id. Raises
+        ``StorageError`` for a template's disk, which can't be renamed because linked clones may depend on it.
         """
         raise StorageError(f"storage '{self.id}' can't reassign '{volume}' to another guest")
 
     async def hand_over(self, volume: VolumeId, vmid: int, rest: str = "") -> VolumeId:
-        """Reassign a volume to another guest by renaming it as ``handed_to`` says. The call can be repeated.
+        """Reassign a volume to another guest, and return its new id (see ``handed_to``).
 
-        Returns the new id. Raises ``StorageError`` if the new name is in use, or if the volume exists under
-        neither name.
+        An interrupted call can be repeated. Raises ``StorageError`` if the new name is in use, or if the
+        volume exists under neither its old nor its new name.
         """
         raise StorageError(f"storage '{self.id}' can't reassign '{volume}' to another guest")
 
@@ -301,9 +307,9 @@ class StorageKind(ABC):
             raise StorageError(f"'{volume}' has no snapshot '{name}'")
 
     async def rollback(self, volume: VolumeId, name: str) -> None:
-        """Restore the content and size of a closed volume from a snapshot. The snapshot is kept.
+        """Restore the content and size of a volume from a snapshot. The snapshot is kept.
 
-        Raises ``StorageError`` like ``check_rollback``.
+        The volume must not be in use. Raises ``StorageError`` in the same cases as ``check_rollback``.
         """
         raise self._no_snapshots(volume)
 
@@ -329,13 +335,14 @@ class StorageKind(ABC):
         return None
 
     def based(self, volume: VolumeId) -> VolumeId:
-        """Returns the name of a volume after it is turned into a base. Raises ``StorageError``."""
+        """Returns the id that ``make_base`` gives to a volume. Raises ``StorageError``."""
         raise StorageError(f"storage '{self.id}' can't convert '{volume}' to a template disk")
 
     async def make_base(self, volume: VolumeId) -> VolumeId:
-        """Turn a volume that is not in use into a base, unless it is one already. A base is read-only.
+        """Turn a volume into a base, the read-only disk of a template. Returns its new id.
 
-        Raises ``StorageError`` for a linked clone.
+        The volume must not be in use. If it is already a base, it keeps its id. Raises ``StorageError`` for a
+        linked clone.
         """
         raise StorageError(f"storage '{self.id}' can't convert '{volume}' to a template disk")
 
@@ -350,9 +357,9 @@ class StorageKind(ABC):
         raise StorageError(f"storage '{self.id}' can't make linked clones of '{volume}'")
 
     async def clones(self, volume: VolumeId) -> tuple[VolumeId, ...]:
-        """Returns the linked clones of a base or of a volume's snapshots.
+        """Returns the linked clones that depend on a volume or on one of its snapshots.
 
-        ``free`` refuses to remove a volume that has linked clones.
+        ``free`` refuses to remove a volume that has such clones.
         """
         return ()
 
@@ -365,9 +372,10 @@ class StorageKind(ABC):
         raise StorageError(f"storage '{self.id}' can't copy '{volume}'")
 
     async def annotate(self, volume: VolumeId, notes: str | None, protected: bool | None) -> None:
-        """Set the notes and the protection of a backup. ``None`` keeps a value, and empty notes are removed.
+        """Set the notes and the protection of a backup.
 
-        Raises ``StorageError`` for volumes without such attributes.
+        ``None`` leaves an attribute unchanged, and an empty string removes the notes. Raises ``StorageError``
+        if the volume is not a backup.
         """
         raise StorageError(f"storage '{self.id}' does not support notes or protection for '{volume}'")
 
@@ -377,9 +385,9 @@ class StorageKind(ABC):
 
     @abstractmethod
     def list_blocking(self, vmid: int | None = None, content: Sequence[str] = ()) -> list[Volume]:
-        """Returns the volumes sorted by id, optionally only those of a guest or of some types.
+        """Returns the storage's volumes, sorted by id. Blocks, so call it in a thread.
 
-        Call it in a thread.
+        ``vmid`` limits the list to one guest, and ``content`` limits it to the given types of content.
         """
 
     @abstractmethod
@@ -391,7 +399,10 @@ class StorageKind(ABC):
 
     @abstractmethod
     async def grow(self, volume: VolumeId, size_bytes: int) -> None:
-        """Enlarge a volume that is not in use. Raises ``StorageError`` on failure or for a smaller size."""
+        """Enlarge a volume that is not in use.
+
+        Raises ``StorageError`` on failure, or if the volume is already larger than ``size_bytes``.
+        """
 
     async def before_growing(self, volume: VolumeId, size_bytes: int) -> None:
         """Prepare a volume that a running QEMU is about to enlarge. Not needed for files."""
@@ -411,8 +422,9 @@ class StorageKind(ABC):
         reserving: Reserving = reserve_silently,
         rate_bytes_s: int = 0,
     ) -> VolumeId:
-        """Copy a disk image to a new volume of a guest, with at most ``rate_bytes_s`` (0: no limit).
+        """Copy a disk image to a new volume of a guest, and return the volume's id.
 
-        If the source is not an importable image, raises ``NotADiskImage`` before anything is written. After
-        an error or a cancellation, no new volume remains.
+        ``rate_bytes_s`` limits the speed of the copy; 0 means no limit. If the source is not an importable
+        image, raises ``NotADiskImage`` before anything is written. After an error or a cancellation, no new
+        volume remains.
         """

@@ -1,7 +1,7 @@
-"""Reads an OVA (a tar archive with a descriptor and disks) in place, without unpacking it.
+"""Reads an OVA (a tar archive with an OVF descriptor and disk images) in place, without unpacking it.
 
-This way, the names and links in the archive can't affect any path, and the disks need no temporary space. All
-functions block.
+Since nothing is unpacked, malicious names or links in the archive can't affect any file on the host. The
+disks also need no temporary space. All functions block.
 """
 
 from __future__ import annotations
@@ -60,7 +60,10 @@ def parts(path: Path) -> dict[str, Part]:
 
 
 def part(path: Path, name: str) -> Part:
-    """Returns the file ``name`` in an OVA. If it is missing, raises ``NotAnAppliance`` listing the files."""
+    """Returns the file ``name`` inside an OVA.
+
+    If there is no such file, raises ``NotAnAppliance`` with a list of the files in the OVA.
+    """
     found = parts(path)
     name = spelled(name, found)
     if name not in found:
@@ -96,15 +99,19 @@ def read(path: Path) -> Appliance:
 
 
 def _with_files(machine: Appliance, there: Collection[str]) -> Appliance:
-    """Returns the machine with each disk's file name replaced by the matching name in ``there``."""
+    """Returns a copy of ``machine`` whose disks use the actual spelling of their file names.
+
+    ``there`` contains the names of the files that exist. See ``spelled`` for how names are matched.
+    """
     disks = tuple(replace(disk, file=disk.file and spelled(disk.file, there)) for disk in machine.disks)
     return replace(machine, disks=disks)
 
 
 def spelled(name: str, there: Collection[str]) -> str:
-    """Returns the name in ``there`` that matches a file name from a descriptor, or ``name`` if none does.
+    """Returns the actual name of the file that an OVF descriptor calls ``name``.
 
-    A descriptor may percent-encode the name, or use decomposed Unicode characters.
+    ``there`` contains the names of the files that exist. The descriptor's spelling may differ from these by
+    percent-encoding or by Unicode normalization. If no file matches, ``name`` is returned unchanged.
     """
     for wanted in (name, unquote(name)):
         if wanted in there:

@@ -1,7 +1,8 @@
-"""Parses OVF descriptors of virtual machines, which come from untrusted sources. Pure.
+"""Parses OVF descriptors, the XML files that describe exported virtual machines. Pure.
 
-The format is DMTF's DSP0243 (OVF 1.1). Device types are identified by CIM's ``ResourceType`` numbers. File
-names must be plain names. ``ovf_xml`` reads the XML.
+The format is DMTF's DSP0243 (OVF 1.1). Device types are identified by CIM's ``ResourceType`` numbers.
+Descriptors come from untrusted sources, so a disk's file name must not be a path or a URL. The module
+``ovf_xml`` reads the XML.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ _CPU, _MEMORY, _IDE, _SCSI, _NETWORK, _CD, _DVD, _DISK, _SATA = 3, 4, 5, 6, 10, 
 _NIC_MODELS = {"e1000": "e1000", "e1000e": "e1000e", "vmxnet3": "vmxnet3", "virtio": "virtio"}
 _SCSI_MODELS = {"lsilogic": "lsi", "lsilogicsas": "megasas", "virtualscsi": "pvscsi"}
 _MAC = re.compile("[0-9A-Fa-f][02468ACEace](?:[:-][0-9A-Fa-f]{2}){5}")
-"""A unicast MAC address: its second digit is even."""
+"""Matches a unicast MAC address, which is one whose second hex digit is even."""
 _SCSI_PER_CONTROLLER = 15
 
 
@@ -39,7 +40,7 @@ class ApplianceDisk:
     file: str
     """The name of the disk's image file, which is beside the descriptor; "" for an empty disk."""
     capacity: int = 0
-    """The size of an empty disk in bytes, or 0 if a file has the data."""
+    """The size in bytes of a disk that is created empty, or 0 for a disk with an image file."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +98,7 @@ def _machine(root: Element, system: Element) -> Appliance:
             case int(kind) if kind == _SCSI:
                 scsihw = scsihw or _SCSI_MODELS.get(item.child("ResourceSubType").lower(), "")
             case int(kind) if kind == _NETWORK:
-                if _MAC.fullmatch(address := item.child("Address")):  # some programs write a number there
+                if _MAC.fullmatch(address := item.child("Address")):  # some exporters write a plain number
                     macs[len(nics)] = address.upper().replace("-", ":")
                 nics.append(_NIC_MODELS.get(item.child("ResourceSubType").lower(), "e1000"))
             case int(kind) if kind in (_CD, _DVD):
@@ -143,17 +144,17 @@ def _items(root: Element, system: Element, notes: list[str]) -> list[Element]:
     found: dict[str, Element] = {}
     for number, item in enumerate(system.all()):
         if item.name not in ("Item", "StorageItem", "EthernetPortItem") or item.attributes.get("bound"):
-            continue  # a bound only describes the allowed values
+            continue  # an item with "bound" gives a minimum or maximum, not actual hardware
         wanted = item.attributes.get("configuration", "").split()
         if not wanted or chosen in wanted:
             key = item.child("InstanceID") or f"#{number}"
-            if key not in found or wanted:  # items of the configuration replace general ones
+            if key not in found or wanted:  # an item for the chosen configuration overrides a general one
                 found[key] = item
     return list(found.values())
 
 
 def _has_uefi(system: Element) -> bool:
-    """Returns whether UEFI is requested by the extensions of VMware or VirtualBox."""
+    """Returns whether the machine uses UEFI, according to the OVF extensions of VMware or VirtualBox."""
     return any(
         (each.attributes.get("key") == "firmware" and each.attributes.get("value", "").lower() == "efi")
         or (each.name == "Firmware" and each.attributes.get("type", "").upper().startswith("EFI"))
@@ -162,7 +163,7 @@ def _has_uefi(system: Element) -> bool:
 
 
 def _system_names(system: Element) -> Iterator[str]:
-    """Yields the names of the operating system: VMware's, VirtualBox's, and the description."""
+    """Yields the texts that name the guest OS: VMware's identifier, VirtualBox's, and the description."""
     for section in (each for each in system.children if each.name == "OperatingSystemSection"):
         yield section.attributes.get("osType", "")
         yield section.child("OSType")
@@ -178,7 +179,10 @@ def _by_address(
 
 
 def _numbered(found: list[tuple[str, str, int]]) -> tuple[ApplianceDisk, ...]:
-    """Gives each disk the next free key on its bus, such as ``sata1``. If the bus is full, uses SCSI."""
+    """Returns the disks, each with the next free key on its bus, such as ``sata1``.
+
+    If a disk's IDE or SATA bus is full, the disk gets a SCSI key.
+    """
     bus_size = {"ide": 4, "sata": 6, "scsi": 31}
     used = dict.fromkeys(bus_size, 0)
     disks = []
@@ -210,7 +214,8 @@ class _Sources:
     def of_item(self, item: Element) -> tuple[str, int]:
         """Returns ``(file name, 0)`` for a disk with an image, or ``("", size in bytes)`` for an empty one.
 
-        ``ovf:/disk/ID`` refers to the disk section, ``ovf:/file/ID`` to a file.
+        The item's ``HostResource`` names either a Disk element (``ovf:/disk/ID``) or a File element
+        (``ovf:/file/ID``).
         """
         named = item.child("HostResource").removeprefix("ovf:")
         kind, _, id = named.strip("/").partition("/")
@@ -240,7 +245,10 @@ class _Sources:
         return name, 0
 
     def _capacity(self, disk: Element) -> int:
-        """Returns the size of an empty disk in bytes. The number may come from a property (DSP0243, 9.1)."""
+        """Returns the size of an empty disk in bytes.
+
+        The descriptor may give the size as ``${NAME}``, a reference to one of its properties (DSP0243, 9.1).
+        """
         text = disk.attributes.get("capacity", "").strip()
         if text.startswith("${") and text.endswith("}"):
             text = self.properties.get(text[2:-1], "").strip()

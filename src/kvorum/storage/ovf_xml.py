@@ -1,7 +1,8 @@
 """Reads the XML of an OVF descriptor, which comes from an untrusted source. Pure.
 
-Document type declarations are refused, so there are no entities. Size and depth are limited. So expat is safe
-here, and defusedxml would add nothing.
+A document with a DOCTYPE is refused, so it can't define entities. The document's size and nesting depth are
+limited. These checks make the standard parser expat safe to use, and the package defusedxml would add
+nothing.
 """
 
 from __future__ import annotations
@@ -60,7 +61,8 @@ def read_xml(data: bytes) -> Element:
     def refuse(*_: object) -> None:
         raise NotAnAppliance("the OVF descriptor declares a document type, which is not allowed")
 
-    # Some programs write the system's encoding without declaring it, or a blank line first.
+    # Some exporters use their system's encoding without declaring it. Others begin with a blank line, which
+    # is stripped below.
     parser = expat.ParserCreate(_undeclared_encoding(data), namespace_separator=" ")
     parser.StartDoctypeDeclHandler = refuse
     parser.EntityDeclHandler = refuse
@@ -76,7 +78,10 @@ def read_xml(data: bytes) -> Element:
 
 
 def _undeclared_encoding(data: bytes) -> str | None:
-    """Returns ``windows-1252`` if the data declares no encoding and is not UTF-8 or UTF-16, else ``None``."""
+    """Returns the encoding to assume for a document, or ``None`` to let expat detect it.
+
+    ``windows-1252`` is assumed if the document declares no encoding and is neither UTF-8 nor UTF-16.
+    """
     if b"encoding=" in data[:200] or data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         return None
     try:

@@ -1,6 +1,7 @@
 """Reads and writes the passwords of storages.
 
-Each password is in a file in priv/storage, as the line ``password=…``. Passwords are never in storage.cfg.
+Each password has its own file in /etc/pve/priv/storage, with the single line ``password=…``. Passwords are
+never in storage.cfg.
 """
 
 from __future__ import annotations
@@ -16,10 +17,10 @@ SECRETS = tuple(_FILES)
 
 
 def password_of(store: Store, storage: str, setting: str = "password") -> str:
-    """Returns a secret of a storage, or "" if it is not set.
+    """Returns one of a storage's passwords, or "" if it is not set. ``setting`` says which one.
 
-    The older location priv/NAME.cred is read too; that file may also contain a line ``username=…``. If a file
-    has no line ``password=…``, its first line is the password.
+    If priv/storage has no file for the ``password``, the older file priv/NAME.cred is read. That file may
+    also contain a line ``username=…``. If a file has no line ``password=…``, its first line is the password.
     """
     for path in _paths(storage, setting):
         if (file := store.read(path)) is not None:

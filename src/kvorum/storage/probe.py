@@ -1,7 +1,8 @@
-"""Runs calls that may hang (on a dead storage) in threads, and remembers their last results.
+"""Uses threads to run functions that may hang on a dead storage, and remembers their last results.
 
-A thread that is blocked in the kernel can't be ended. So each ``Probe`` runs at most one thread, and starts
-no other while that one hangs. The threads are daemon threads, so they don't keep the process from exiting.
+A thread that is blocked in the kernel can't be killed. So each ``Probe`` has at most one thread, and does not
+start another while the first one hangs. The threads are daemon threads, so they don't keep the process from
+exiting.
 """
 
 from __future__ import annotations
@@ -26,12 +27,13 @@ class Answer(Generic[T]):
 
 
 class Probe(Generic[T]):
-    """Runs a function that may hang in a thread, and remembers its last result."""
+    """Uses a thread to run a function that may hang, and remembers the function's last result."""
 
     def __init__(self, name: str, question: Callable[[], T], silence: str = "") -> None:
-        """``question`` is the function to run, and ``silence`` the error message for when it hangs.
+        """Create a probe for the function ``question``.
 
-        The default message says that ``name`` did not answer within the deadline.
+        ``silence`` is the error message to report if the function hangs. The default message says that
+        ``name`` did not answer within the deadline.
         """
         self._name = name
         self._silence = silence
@@ -41,9 +43,9 @@ class Probe(Generic[T]):
         self._running: asyncio.Future[T] | None = None
 
     async def ask(self, deadline_s: float) -> Answer[T]:
-        """Runs the function, or joins a run in progress, and returns the result.
+        """Run the function and return its result. If it is already running, wait for that run instead.
 
-        After a failure or at the deadline, returns the last known value together with the error.
+        If the function raises or misses the deadline, the answer contains the error and the last known value.
         """
         if self._running is None:
             self._running = self._begin()
@@ -73,7 +75,7 @@ class Probe(Generic[T]):
                 if error is not None:
                     future.set_exception(error)
                 else:
-                    future.set_result(value)  # type: ignore[arg-type]  # the question's own result
+                    future.set_result(value)  # type: ignore[arg-type]  # the value is the function's result
 
         def run() -> None:
             value, error = None, None

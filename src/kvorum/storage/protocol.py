@@ -6,7 +6,10 @@ from pathlib import Path
 
 
 def protocol_of(path: str | Path) -> str:
-    """Returns the QEMU driver that opens a volume. Decides by the path, since a device may not exist yet."""
+    """Returns the QEMU driver that opens a volume: ``host_device`` or ``file``.
+
+    Only the text of the path is examined, because the device may not exist yet.
+    """
     place = Path(path)
     is_device = place.is_relative_to("/dev") and not place.is_relative_to("/dev/shm")  # noqa: S108
     return "host_device" if is_device else "file"

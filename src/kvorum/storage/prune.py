@@ -1,8 +1,11 @@
 """Decides which backups to keep, by rules such as ``keep-last=3,keep-daily=7``. Pure.
 
-Each rule keeps the newest backup in each of the last N hours, days, weeks, months or years that have a
-backup. The rules apply in the order of ``RULES``, and each skips the periods in which an earlier rule has
-kept a backup. Protected backups, and those with a name chosen by a user, are always kept and don't count.
+``keep-last=3`` keeps the three newest backups of each guest. ``keep-daily=7`` keeps the newest backup of each
+day, for the last seven days that have a backup. The rules for hours, weeks, months and years work the same
+way.
+
+The rules apply in the order of ``RULES``. If an earlier rule has already kept a backup from some period,
+later rules skip that period. Protected and renamed backups are always kept, and don't count towards any rule.
 """
 
 from __future__ import annotations
@@ -108,7 +111,7 @@ def _kept(times: Sequence[datetime.datetime], rules: Mapping[str, int]) -> set[i
 
 
 def named(volid: str) -> tuple[str, int, datetime.datetime] | None:
-    """Returns the type, guest and time in a backup's name, or ``None`` for a name chosen by a user."""
+    """Returns the guest type, guest id and time from a backup's name; ``None`` for a non-standard name."""
     match = _NAME.fullmatch(volid.partition(":")[2])
     if match is None:
         return None
@@ -123,5 +126,5 @@ def named(volid: str) -> tuple[str, int, datetime.datetime] | None:
 
 
 def _unix(at: datetime.datetime) -> int:
-    """Converts the node's local time, which backup names use, to Unix seconds."""
+    """Converts the time in a backup's name, which is the node's local time, to Unix seconds."""
     return int(at.timestamp())

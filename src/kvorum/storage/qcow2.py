@@ -1,6 +1,7 @@
 """Reads the size and the backing file from a qcow2 header. Running qemu-img each time would be too slow.
 
-Source: QEMU's docs/interop/qcow2.txt, header fields at bytes 0 (magic), 8, 16 (backing file) and 24 (size).
+According to QEMU's docs/interop/qcow2.txt, the header has the magic number at byte 0 and the virtual size at
+byte 24. The offset of the backing file's name is at byte 8, and the name's length is at byte 16.
 """
 
 from __future__ import annotations

@@ -40,9 +40,9 @@ def check(status: int, errors: bytes) -> None:
 
 
 async def read_errors(stream: asyncio.StreamReader) -> bytes:
-    """Reads a process's error output until EOF, and returns its last ``_MAX_ERROR_BYTES`` bytes.
+    """Read a process's error output until EOF, and return its last ``_MAX_ERROR_BYTES`` bytes.
 
-    The chunks are joined, because one line may arrive in several of them.
+    Keeping only the last chunk would not be enough, because one line may be split across several reads.
     """
     errors = b""
     while chunk := await stream.read(_MAX_ERROR_BYTES):
@@ -52,7 +52,7 @@ async def read_errors(stream: asyncio.StreamReader) -> bytes:
 
 @contextlib.asynccontextmanager
 async def running(arguments: Sequence[str]) -> AsyncIterator[asyncio.subprocess.Process]:
-    """Start qemu-img and yield its process. Kills the process on exit if it is still running."""
+    """Start qemu-img and yield its process. If it is still running when the block ends, it is killed."""
     try:
         process = await asyncio.create_subprocess_exec(
             "qemu-img",
@@ -86,8 +86,8 @@ def part_options(part: Part, prefix: str = "file.") -> Iterator[str]:
 
 
 def sectors(part: Part) -> int:
-    """Returns a part's size in bytes, rounded up to whole sectors as QEMU requires.
+    """Returns the size in bytes of a file inside an OVA, rounded up to a multiple of 512 as QEMU requires.
 
-    The extra bytes exist, because tar pads each file to a multiple of 512 bytes.
+    Reading the extra bytes is safe, because tar pads each file to a multiple of 512 bytes.
     """
     return -(-part.size // 512) * 512

@@ -16,21 +16,29 @@ _FICLONE = 0x40049409
 _CANT = frozenset(
     {errno.EOPNOTSUPP, errno.ENOTTY, errno.EXDEV, errno.EINVAL, errno.ETXTBSY, errno.EPERM, errno.EAGAIN}
 )
-"""The errors after which the caller falls back to an ordinary copy, which reports any real problem.
+"""The ``errno`` values with which the kernel refuses a reflink.
 
-They occur for file systems without this feature, two different file systems, special files, mixed
-copy-on-write settings, immutable files, and blocks that are not on disk yet (ZFS).
+The caller then falls back to an ordinary copy, which reports any real problem. The possible causes are:
+
+- The file system has no reflinks, or the two files are on different file systems.
+- One of the files is a special file, or is immutable.
+- Only one of the files has copy-on-write disabled.
+- ZFS has not written the source's blocks to disk yet.
 """
 
 _FIRST_BLOCK_BYTES = 4096
-"""qemu-img allocates the first block of a new raw image, so that QEMU can detect the alignment."""
+"""The space that a new raw image may occupy and still count as empty.
+
+qemu-img allocates the first block of every new raw image, so that QEMU can detect the alignment.
+"""
 
 
 def share(source: Path, target: Path) -> bool:
-    """Reflink ``source`` to ``target``, which must be empty or missing. Returns whether that was possible.
+    """Make ``target`` a reflink copy of ``source``. Returns whether that was possible.
 
-    A target that is larger keeps its size. A preallocated target is left unchanged, and the result is
-    ``False``. Blocks. Raises ``OSError``.
+    ``target`` must be missing or contain no data. If it is a sparse file larger than ``source``, it keeps its
+    size. If its space is preallocated, it is left unchanged and the result is ``False``. Blocks. Raises
+    ``OSError``.
     """
     with _opened(source, os.O_RDONLY) as read, _opened(target, os.O_RDWR | os.O_CREAT) as written:
         found = os.fstat(written)

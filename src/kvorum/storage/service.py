@@ -23,10 +23,10 @@ log = logging.getLogger(__name__)
 
 @asynccontextmanager
 async def running(services: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
-    """Register ``Storages`` and ``HalfMade``, and publish this node's storages while the context is open.
+    """Register the services ``Storages`` and ``HalfMade``, and keep publishing the state of the storages.
 
-    After a restart of the daemon, the package ``guests`` first ends the old daemon's processes, and then
-    removes the incomplete volumes and files.
+    A restart of the daemon may leave incomplete volumes and files behind. They are not removed here. The
+    package ``guests`` removes them, after it has ended the previous daemon's leftover processes.
     """
     storages = Storages(store, paths)
     services.add(Storages, storages)

@@ -22,10 +22,10 @@ T = TypeVar("T")
 
 
 async def unless(silent: Coroutine[Any, Any, str], work: Coroutine[Any, Any, T]) -> T:
-    """Returns the result of ``work``.
+    """Await ``work`` and return its result, unless the storage stops answering first.
 
-    If ``silent`` returns first, cancels ``work`` and raises ``StorageError`` with the message that ``silent``
-    returned.
+    ``silent`` is a coroutine that watches the storage. If the storage stops answering, ``silent`` returns an
+    error message. This function then cancels ``work`` and raises ``StorageError`` with that message.
     """
     working, watching = asyncio.ensure_future(work), asyncio.ensure_future(silent)
     try:
@@ -40,7 +40,10 @@ async def unless(silent: Coroutine[Any, Any, str], work: Coroutine[Any, Any, T])
 
 
 async def silent(paths: Sequence[Path]) -> str:
-    """Waits until the file system of any path has not answered for ``PATIENCE_S``. Returns an error text."""
+    """Watch the file systems that contain ``paths``, and return an error message if one stops answering.
+
+    The function returns only when a file system has not answered for ``PATIENCE_S``.
+    """
     answered = dict.fromkeys(paths, time.monotonic())
     while True:
         await asyncio.sleep(CHECK_EVERY_S)
@@ -58,5 +61,5 @@ def _answers(path: Path) -> bool:
     except ProgramSilent:
         return False
     except ProgramFailed:
-        return True  # the path is missing, and that is an answer
+        return True  # an error such as a missing path is still an answer
     return True

@@ -1,7 +1,8 @@
-"""The state of its storages that each node publishes every few seconds, under the key ``storages``.
+"""Collects, encodes and decodes the storage statistics that the nodes share with each other.
 
-The value is a list of ``StorageRecord`` in MessagePack. ``read_records`` decodes those of all nodes. Each
-storage has its own deadline, so a dead one is reported as such and does not delay the others.
+Every few seconds, each node publishes a list of ``StorageRecord`` under the key ``storages``, encoded in
+MessagePack. ``read_records`` decodes the lists of all nodes. Each storage is queried with its own deadline,
+so a dead storage is reported as unavailable and does not delay the others.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ def encode(records: list[StorageRecord]) -> bytes:
 def read_records(store: Store, only: str = "") -> Mapping[str, list[StorageRecord]]:
     """Returns a mapping from node name to the storage records that the node last published.
 
-    If ``only`` names a node, the other nodes are left out. So are nodes whose data is invalid.
+    Nodes whose data is invalid are left out. If ``only`` is given, the result is limited to that node.
     """
     result: dict[str, list[StorageRecord]] = {}
     for node, value in store.published(KEY).items():

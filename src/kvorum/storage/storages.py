@@ -1,4 +1,4 @@
-"""Provides the storages on this node: storage.cfg, an object for each storage, and their state."""
+"""Gives access to this node's storages: their settings, their ``StorageKind`` objects and their state."""
 
 from __future__ import annotations
 
@@ -55,11 +55,14 @@ class Storages:
 
     @property
     def node_folder(self) -> Path:
-        """The directory for this node's files that belong to no storage."""
+        """The local directory in which this node keeps its own state, outside of any storage."""
         return self._paths.state
 
     def config(self) -> StorageConfig:
-        """Returns the content of storage.cfg. Without the file, returns one directory storage, ``local``."""
+        """Returns the parsed storage.cfg.
+
+        If the file does not exist, returns a default configuration with one directory storage, ``local``.
+        """
         file = self._store.read(FILE)
         return self._config.of(file.text) if file is not None else self._default()
 
@@ -141,9 +144,11 @@ class Storages:
         return None
 
     def importable(self, volume: VolumeId) -> Path | Part:
-        """Returns the source of an import: a volume, or a file in an OVA (``STORAGE:import/x.ova/NAME``).
+        """Returns the file to read when ``volume`` is imported.
 
-        Blocks. Raises ``StorageError`` if the storage, the OVA or the file in the OVA does not exist.
+        This is normally the volume's path. For an id such as ``STORAGE:import/x.ova/NAME``, it is the file
+        ``NAME`` inside the OVA. Blocks. Raises ``StorageError`` if the storage, the OVA or the file in the
+        OVA does not exist.
         """
         kind = self.of(volume)
         folder, _, rest = volume.name.partition("/")

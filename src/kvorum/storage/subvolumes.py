@@ -1,7 +1,8 @@
-"""Manages btrfs subvolumes with system calls, without programs of btrfs-progs.
+"""Manages btrfs subvolumes with ioctl calls, so that btrfs-progs need not be installed.
 
-The calls and their arguments are those of linux/btrfs.h (``btrfs_ioctl_vol_args`` and ``…_v2``, both with
-4096 bytes). All functions block and raise ``OSError``.
+The calls and their arguments are defined in linux/btrfs.h. The two argument structures,
+``btrfs_ioctl_vol_args`` and ``btrfs_ioctl_vol_args_v2``, are 4096 bytes each. All functions block and raise
+``OSError``.
 """
 
 from __future__ import annotations
@@ -104,7 +105,8 @@ def keeps_checksums(path: Path) -> bool:
 
 def _call(descriptor: int, number: int, arguments: bytes, about: Path) -> None:
     try:
-        fcntl.ioctl(descriptor, number, bytearray(arguments))  # Python takes immutable bytes up to 1 KiB
+        # Pass a bytearray, because fcntl.ioctl accepts at most 1 KiB as ``bytes``.
+        fcntl.ioctl(descriptor, number, bytearray(arguments))
     except OSError as error:
         raise OSError(error.errno, error.strerror, str(about)) from None
 

@@ -1,8 +1,10 @@
-"""Runs the ``zfs`` command with a deadline, and parses its output and errors.
+"""Runs the ``zfs`` command with a deadline, and parses its output and errors. All functions block.
 
-It works with ZFS in the kernel and with zfs-fuse (whose ``list`` does not support ``-p``, so ``get`` is
-used). All functions block. With zfs-fuse, a file system remains busy for some milliseconds after unmounting
-(see docs/design/lab.md). No event signals when it is free, so the command is repeated for a limited time.
+Both the ZFS kernel module and zfs-fuse are supported. zfs-fuse needs two workarounds:
+
+- Its ``zfs list`` has no option ``-p`` for exact numbers, so properties are read with ``zfs get``.
+- A file system remains busy for some milliseconds after it is unmounted (see docs/design/lab.md). No event
+  signals when it is free, so a command that fails as busy is repeated for a limited time.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ POOLS_S = 5.0
 BUSY_S = 5.0
 _BUSY_PAUSE_S = 0.02
 _ROLLED_BACK = "drop_caches failed"
-"""The error of zfs-fuse when a rollback succeeded but the kernel's caches could not be dropped."""
+"""The message that zfs-fuse prints if it can't drop the kernel's caches after a successful rollback."""
 
 
 class NoDataset(StorageError):
@@ -48,9 +50,10 @@ def run(*arguments: str, patient: bool = False) -> str:
 
 
 def properties(names: Sequence[str], dataset: str, *, below: bool = False) -> dict[str, dict[str, str]]:
-    """Returns ZFS properties as ``{dataset: {property: value}}``. ``below`` adds the dataset's children.
+    """Returns the ZFS properties ``names`` of a dataset, as ``{dataset: {property: value}}``.
 
-    Sizes and times are strings of digits: bytes and Unix seconds.
+    With ``below``, the dataset's children are included. All values are strings. Sizes are in bytes, and times
+    are in Unix seconds.
     """
     depth = ("-r", "-d", "1") if below else ()
     answer = run("get", *depth, "-Hp", "-o", "name,property,value", ",".join(names), dataset)

@@ -1,9 +1,11 @@
-"""The ``zfspool`` kind: each disk is a volume in a ZFS pool, or else a dataset with one file.
+"""The ``zfspool`` kind: each disk is a dataset in a ZFS pool.
 
-A volume (zvol) is a block device, ``/dev/zvol/POOL/vm-100-disk-0``. ZFS in user space (zfs-fuse) only has
-file systems. There, the disk is the file ``disk.raw`` in a dataset with that name. Zvols are used if
-``/dev/zfs`` exists. The volume id is the same in both cases: ``STORAGE:vm-100-disk-0``. For a linked clone
-with the dataset ``vm-101-disk-0``, it is ``STORAGE:base-100-disk-0/vm-101-disk-0``.
+With the ZFS kernel module, a disk is a zvol: a block device such as ``/dev/zvol/POOL/vm-100-disk-0``. ZFS in
+user space (zfs-fuse) has no zvols, so the disk is the file ``disk.raw`` in the file system
+``POOL/vm-100-disk-0``. Zvols are used if ``/dev/zfs`` exists.
+
+The volume id is ``STORAGE:vm-100-disk-0`` in both cases. The id of a linked clone also names the template's
+disk: ``STORAGE:base-100-disk-0/vm-101-disk-0`` is the dataset ``vm-101-disk-0``.
 """
 
 from __future__ import annotations
@@ -45,7 +47,10 @@ _BLOCK_SIZE = re.compile(r"(?P<number>\d+)(?P<unit>[kKmM]?)")
 _UNITS = {"": 1, "k": 1 << 10, "m": 1 << 20}
 _LARGEST_BLOCK = 1 << 20
 _WHOLE = 1 << 20
-"""The unit to which zvol sizes are rounded up. It is a multiple of every block size, as ZFS requires."""
+"""The granularity of zvol sizes, which are rounded up to whole MiB.
+
+ZFS requires the size to be a multiple of the block size, and every allowed block size divides 1 MiB.
+"""
 
 
 class ZfsPoolStorage(DiskStorage):
@@ -292,7 +297,7 @@ class ZfsPoolStorage(DiskStorage):
         return StorageStatus(total=used + avail, used=used, avail=avail)
 
     async def _appears(self, volume: VolumeId) -> None:
-        """Wait for the device of a volume after it was renamed."""
+        """Wait until the device of a zvol can be opened, for example after a rename."""
         if self.zvols:
             await asyncio.to_thread(zvols.await_device, self.path(volume))
 
@@ -385,9 +390,9 @@ class ZfsPoolStorage(DiskStorage):
         ]
 
     def _called(self, dataset: str, origin: str) -> str:
-        """Returns the volume name for a dataset. A linked clone's name begins with its base.
+        """Returns the volume name for a dataset. For a linked clone, this is ``BASE_DISK/CLONE``.
 
-        For a dataset that is not a disk, the result is not a valid volume name.
+        If the dataset is not a guest's disk, the result does not match ``_DISK``.
         """
         name = dataset.removeprefix(f"{self.pool}/")
         base, at, snapshot = origin.removeprefix(f"{self.pool}/").partition("@")
@@ -404,7 +409,7 @@ class ZfsPoolStorage(DiskStorage):
 
 
 def _is_disk(name: str) -> bool:
-    """Returns whether the last part of a dataset's name is that of a disk."""
+    """Returns whether ``name``, a dataset's name without its pool, is the name of a guest's disk."""
     return _DISK.fullmatch(name) is not None
 
 

@@ -1,8 +1,8 @@
-"""Waits for the block devices of ZFS volumes, ``/dev/zvol/POOL/NAME``.
+"""Waits for the block devices of ZFS volumes, ``/dev/zvol/POOL/NAME``. All functions block.
 
-These are links that udev creates, renames and removes some time after ``zfs`` has ended. Until then, a link
-can lead to the device of another volume, since the kernel reuses device numbers. So each device is asked for
-the name of its volume. All functions block.
+These paths are symbolic links, which udev updates only some time after the ``zfs`` command has ended. Until
+then, an outdated link can lead to the device of another volume, because the kernel reuses device numbers. So
+this module opens the device and asks it, with an ioctl, which volume it belongs to.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ DEVICES = Path("/dev/zvol")
 DEADLINE_S = 10.0
 _PAUSE_S = 0.02
 _GET_NAME = 0x8100127D
-"""``BLKZNAME`` of OpenZFS's sys/fs/zfs.h."""
+"""The ioctl that returns the name of a zvol: ``BLKZNAME`` in OpenZFS's sys/fs/zfs.h."""
 _NAME_BYTES = 256
 
 
 def is_ready(path: Path) -> bool:
-    """Returns whether a link leads to the device of the volume that it names."""
+    """Returns whether the link ``/dev/zvol/POOL/NAME`` really leads to the device of ``POOL/NAME``."""
     return _volume(path) == str(path.relative_to(DEVICES))
 
 
@@ -39,7 +39,10 @@ def await_device(path: Path) -> None:
 
 
 def await_removal(path: Path) -> None:
-    """Wait until the link of a volume that was removed or renamed is gone, or the deadline has passed."""
+    """Wait until udev has removed the old link of a destroyed or renamed volume.
+
+    Gives up without an error after ``DEADLINE_S``.
+    """
     end = time.monotonic() + DEADLINE_S
     while path.is_symlink() and not is_ready(path) and time.monotonic() < end:
         time.sleep(_PAUSE_S)

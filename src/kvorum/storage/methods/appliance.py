@@ -1,4 +1,4 @@
-"""The API method that returns the guest settings for an appliance in a storage."""
+"""The API method that reads an appliance (an OVA or OVF file) and returns the settings for importing it."""
 
 from __future__ import annotations
 
@@ -45,8 +45,7 @@ Metadata = TypedDict(  # the functional syntax allows keys that are not identifi
 @method("GET", "/nodes/{node}/storage/{storage}/import-metadata", permission=LoggedIn(), where=Where.NODE,
         protected=True)  # fmt: skip
 async def metadata(ctx: Context, p: MetadataParameters) -> Metadata:
-    """Get the base parameters for creating a guest which imports data from a foreign
-    importable guest, like an ESXi VM."""
+    """Get the guest settings, disks and network cards for importing an OVA or OVF file."""
     if not is_visible(ctx, p.storage):
         raise PermissionDenied(f"Permission check failed (/storage/{p.storage}, Datastore.Audit)")
     volume = volume_id(p.volume, p.storage)
@@ -60,7 +59,7 @@ async def metadata(ctx: Context, p: MetadataParameters) -> Metadata:
     beside = f"{volume}/" if name.lower().endswith(".ova") else f"{p.storage}:import/"
     return {
         "type": "vm",
-        "source": "esxi",  # the only value in the schema
+        "source": "esxi",  # the API's schema allows no other value
         "create-args": ovf.settings(machine),
         "disks": {disk.key: f"{beside}{disk.file}" for disk in machine.disks if disk.file},
         "net": {f"net{number}": _card(machine, number) for number in range(len(machine.nics))},

@@ -34,7 +34,10 @@ class NodeStoragePath(Parameters):
 
 
 def volume_id(text: str, storage: str | None) -> VolumeId:
-    """Parses a volume id, adding ``storage`` if the id has none. Raises ``ParameterError`` if invalid."""
+    """Parse a volume id. Raises ``ParameterError`` if it is invalid.
+
+    If ``text`` has no ``STORAGE:`` prefix, the volume is taken to be on ``storage``.
+    """
     try:
         return VolumeId.parse(text if ":" in text else f"{storage}:{text}")
     except ValueError as error:
@@ -48,9 +51,10 @@ def is_visible(ctx: Context, storage: str) -> bool:
 
 
 def may(ctx: Context, storage: str, vmid: int | None, privilege: str) -> bool:
-    """Returns whether the caller has ``privilege`` on a volume's VM, or Datastore.Allocate on the storage.
+    """Returns whether the caller may access a volume that belongs to VM ``vmid``.
 
-    The result is always true for a volume that belongs to no VM.
+    The caller needs either ``privilege`` on that VM, or Datastore.Allocate on the storage. The result is
+    always true for a volume that belongs to no VM.
     """
     return (
         vmid is None

@@ -1,4 +1,7 @@
-"""The API methods that preview and prune old backups, by the retention rules of the request or storage."""
+"""The API methods that prune old backups, or preview which ones would be pruned.
+
+The retention rules come from the request, or else from the storage's settings.
+"""
 
 from __future__ import annotations
 
@@ -55,8 +58,9 @@ class PruneRow(TypedDict):
 
 @method("GET", _PATH, permission=AUDIT, where=Where.NODE, protected=True)
 async def preview(ctx: Context, p: PruneParameters) -> list[PruneRow]:
-    """Get prune information for backups. NOTE: this is only a preview and might not be what a subsequent
-    prune call does if backups are removed/added in the meantime."""
+    """Show which backups a prune would keep and which it would remove. A later prune may decide differently
+    if backups are added or removed in the meantime.
+    """
     return [
         _row(backup)
         for backup in await _judged(ctx, p, _rules(ctx, p))

@@ -43,7 +43,7 @@ from kvorum.store import Operation
 
 _ALLOCATE = Privilege("/storage", "Datastore.Allocate")
 _FIXED = frozenset({"path", "repository", "type"})
-"""Settings that can't be changed, since the result would be another storage."""
+"""The settings that can't be changed later, because they identify the storage's data."""
 _UNENCRYPTED = "a restic storage needs a password, which encrypts its backups; keep a copy in a safe place"
 
 
@@ -88,9 +88,10 @@ class StorageSettings(Parameters):
         return {name: given[name] for name in SECRETS if name in given}
 
     def options(self, leave: frozenset[str]) -> dict[str, str]:
-        """Returns the request's settings as strings for storage.cfg, without the secrets and ``leave``.
+        """Returns the request's settings as strings for storage.cfg.
 
-        An empty value means that the setting is to be removed.
+        Passwords and the keys in ``leave`` are omitted. An empty value means that the setting is to be
+        removed.
         """
         values = {**self.model_dump(exclude_none=True, by_alias=True), **(self.model_extra or {})}
         return {
@@ -265,7 +266,10 @@ def _storing(entry: StorageEntry, secrets: Mapping[str, str]) -> list[Operation]
 
 
 def _formats(storages: Storages, entry: StorageEntry) -> Row:
-    """Returns the response fields that list a storage's image formats; empty if it can't hold disks here."""
+    """Returns the fields of an API response that list a storage's image formats.
+
+    The result is empty if the storage can't hold disks, or can't be used on this node.
+    """
     try:
         formats = storages.open(entry).capabilities.formats
     except StorageError:

@@ -35,7 +35,10 @@ from kvorum.store.options import cluster_option
 
 _TEMPLATES = Privilege("/storage/{storage}", "Datastore.AllocateTemplate")
 _NETWORK = AnyOf((Privilege("/", "Sys.Audit", "Sys.Modify"), Privilege("/nodes/{node}", "Sys.AccessNetwork")))
-"""The permission to make the node fetch a URL. It is restricted because requests can probe the network."""
+"""The permission to make the node fetch a URL.
+
+It is restricted, because a user could use such requests to scan the node's network.
+"""
 
 
 class _NewFile(Parameters):
@@ -51,7 +54,7 @@ class _NewFile(Parameters):
     )
 
     def require_checksum_whole(self) -> None:
-        """Raise ``ParameterError`` if only one of the checksum and its algorithm was given."""
+        """Raise ``ParameterError`` if a checksum was given without its algorithm, or vice versa."""
         if (self.checksum is None) != (self.checksum_algorithm is None):
             lacking = "checksum" if self.checksum is None else "checksum-algorithm"
             raise ParameterError({lacking: "set the checksum and its algorithm together"})
@@ -169,7 +172,8 @@ async def metadata(ctx: Context, p: UrlQuestion) -> UrlMetadata:
 def _may(ctx: Context) -> May:
     """Returns a function that says whether the caller may download from an IP address.
 
-    Only root may use the addresses of this node and the cluster, and link-local ones.
+    Root may download from anywhere. Other users may not download from this node, from other cluster members,
+    or from link-local and multicast addresses.
     """
     if ctx.identity.user == ROOT:
         return anywhere
@@ -179,7 +183,11 @@ def _may(ctx: Context) -> May:
 
 
 def is_outside(address: str, inner: Collection[str]) -> bool:
-    """Returns whether an address is not in ``inner``, nor loopback, link-local, multicast or unspecified."""
+    """Returns whether an IP address is external.
+
+    The addresses in ``inner`` count as internal. So do loopback, link-local and multicast addresses, and the
+    unspecified address (``0.0.0.0`` or ``::``).
+    """
     found = ipaddress.ip_address(address.partition("%")[0])
     if isinstance(found, ipaddress.IPv6Address) and found.ipv4_mapped is not None:
         found = found.ipv4_mapped

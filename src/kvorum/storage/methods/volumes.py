@@ -72,7 +72,7 @@ class VolumePath(Parameters):
     storage: StorageName | None = Field(None, description="The storage, if 'volume' does not include it.")
 
     def volume_id(self) -> VolumeId:
-        """Returns the volume. Raises ``ParameterError`` if its id is invalid."""
+        """Returns the id of the requested volume. Raises ``ParameterError`` if it is invalid."""
         return volume_id(self.volume, self.storage)
 
 

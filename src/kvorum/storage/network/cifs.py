@@ -1,8 +1,8 @@
 """The ``cifs`` kind: a share of an SMB server, such as Windows or Samba.
 
-SMB does not keep this node's file owners. So only root can access the files, and the daemon opens disks for
-QEMU. Linked clones, saved memory and TPM state need another kind of storage, because the guest's own
-processes open those files.
+Files on an SMB share can't be owned by a guest's uid. Only root can access them, so the daemon opens each
+disk and passes it to QEMU. Linked clones, saved memory and TPM state need another kind of storage, because
+the guest's unprivileged processes must open those files themselves.
 """
 
 from __future__ import annotations

@@ -26,10 +26,10 @@ async def call(
     progress: Progress = lambda fraction: None,
     reserving: Reserving = reserve_silently,
 ) -> Any:
-    """Runs a call in a new worker process, and returns its result or raises its exception.
+    """Run a storage method in a new worker process, and return its result or raise its exception.
 
-    There is no deadline: callers cancel the call when the storage stops answering. The worker then removes
-    what it has created.
+    This function has no deadline. Its caller must cancel it when the storage stops answering. The worker then
+    gets ``UNDO_S`` seconds to remove what it has created.
     """
     try:
         source, target = await asyncio.open_connection(sock=LAUNCHER.connect())

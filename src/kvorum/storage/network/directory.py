@@ -1,8 +1,8 @@
-"""The base class of NFS and SMB storages: a directory storage whose files are accessed by workers.
+"""Defines the base class of NFS and SMB storages, which access their files only through worker processes.
 
-Names, formats and settings are those of ``DirectoryStorage``. Each method that accesses a file first checks
-that the server answers, and then runs in a ``worker``. If the server stops answering meanwhile, the worker is
-killed and the method raises ``StorageError``.
+Volume names, formats and settings are the same as in ``DirectoryStorage``. Each method that accesses a file
+first checks that the server answers, and then runs in a worker process (see ``worker``). If the server stops
+answering meanwhile, the worker is killed and the method raises ``StorageError``.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ from kvorum.storage.ova import Part
 from kvorum.storage.probe import Probe
 
 CHECK_DEADLINE_S = 12.0
-"""How long a method waits until the storage is mounted and answers.
+"""How long a storage operation waits for the storage to be mounted and for its server to answer.
 
-If the server recently failed to answer, the method fails at once instead.
+If the server recently failed to answer, the operation fails at once instead.
 """
 CHECK_EVERY_S = 5.0
 PATIENCE_S = 30.0
@@ -41,7 +41,7 @@ T = TypeVar("T")
 
 
 class NetworkStorage(DirectoryStorage):
-    """A directory of a file server."""
+    """A storage in a directory on a file server."""
 
     def __init__(self, entry: StorageEntry, mounts: Mounts | None = None) -> None:
         super().__init__(entry)
@@ -203,6 +203,10 @@ class NetworkStorage(DirectoryStorage):
 
 
 def _blocking(work: Coroutine[Any, Any, T]) -> T:
-    """Runs a coroutine in a new thread and event loop, because this thread may already have a loop."""
+    """Run a coroutine from blocking code, and return its result.
+
+    The coroutine gets its own thread and event loop, because the calling thread may already be running a
+    loop.
+    """
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(asyncio.run, work).result()

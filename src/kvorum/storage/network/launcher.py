@@ -19,7 +19,11 @@ END_S = 5.0
 
 
 class Launcher:
-    """Starts workers by forking one long-lived process that has already imported their modules."""
+    """Starts worker processes.
+
+    Each worker is forked from one long-lived process, which has already imported the modules that workers
+    need.
+    """
 
     def __init__(self) -> None:
         self._turn = threading.Lock()

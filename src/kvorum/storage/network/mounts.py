@@ -1,8 +1,8 @@
-"""Mounts file servers' directories on this node, and unmounts those that no storage needs any more.
+"""Mounts file servers' directories on this node, and unmounts them when no storage needs them any more.
 
-All methods block: call them in a thread that may hang, such as that of a ``Probe``. Mounts are looked up in
-the kernel's mount table, which can be read even while a server does not answer. ``Mounts`` records each mount
-that it makes, and never unmounts one that an administrator has made.
+All methods block and may hang, so call them in a separate thread, for example through a ``Probe``. Mounts are
+looked up in the kernel's mount table, which can be read even while a server does not answer. ``Mounts``
+records each mount that it makes, so that ``release`` leaves an administrator's own mounts alone.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ from kvorum.storage.network.programs import ProgramFailed, ProgramSilent
 MOUNT_DEADLINE_S = 20.0
 ANSWER_DEADLINE_S = 5.0
 TROUBLE_LASTS_S = 15.0
-"""For this long after a storage failed to answer, ``Mounts.check`` raises without trying again.
+"""How long ``Mounts.check`` keeps raising a storage's last error without contacting the server again.
 
-The daemon's periodic probe runs more often than this.
+The daemon's periodic probe runs at shorter intervals, so it notices sooner when the server is back.
 """
 _OCTAL = re.compile(r"\\([0-7]{3})")
 
@@ -57,7 +57,7 @@ class Mount:
     """The remote directory as mount(8) expects it, such as ``server:/export``."""
     path: Path
     types: tuple[str, ...]
-    """The types that the kernel's mount table may show for this mount, such as ``nfs`` and ``nfs4``."""
+    """The file system types under which the kernel may list this mount, such as ``nfs`` and ``nfs4``."""
     options: str = ""
     program: str = ""
     """The mount helper to run, such as ``mount.nfs``."""
@@ -119,12 +119,15 @@ class Mounts:
         self._locks: dict[str, threading.Lock] = {}
         self._trouble: dict[str, _Trouble] = {}
         self.prepared: set[tuple[object, ...]] = set()
-        """The mounts whose content folders were already created, with device number and content types."""
+        """The mounts whose folders for ISO images, backups and other content have been created.
+
+        Each tuple contains the ``Mount``, its device number and the storage's content types.
+        """
 
     def ask(self, mount: Mount) -> Answer:
-        """Returns the space and the device number of a storage's mount. Mounts it first if necessary.
+        """Probe a storage's mount, and return its space usage and its device number.
 
-        Raises ``StorageError`` if the server does not answer.
+        The storage is mounted first if necessary. Raises ``StorageError`` if the server does not answer.
         """
         with self._alone(mount):
             try:
@@ -140,16 +143,17 @@ class Mounts:
             raise error
 
     def check(self, mount: Mount) -> Answer:
-        """Like ``ask``, but raises ``StorageError`` at once if the server recently failed to answer."""
+        """Returns the same as ``ask``, but raises at once if the server recently failed to answer."""
         trouble = self._trouble.get(mount.storage)
         if trouble is not None and time.monotonic() - trouble.time < TROUBLE_LASTS_S:
             raise StorageError(trouble.sentence)
         return self.ask(mount)
 
     def release(self, needed: Collection[tuple[str, str]]) -> None:
-        """Unmount each mount that this node has made and no storage needs any more, unless it is busy.
+        """Unmount the storages that are no longer needed.
 
-        ``needed`` contains a pair (storage id, mount path) for each storage that stays mounted.
+        ``needed`` contains a pair (storage id, mount path) for each storage that stays mounted. Busy mounts
+        are skipped, and so are mounts that Kvorum did not make.
         """
         for file in self._notes.glob("*.json"):
             storage, note = file.stem, _read(file)
@@ -169,7 +173,8 @@ class Mounts:
             return self._state(mount)
         except ProgramFailed as failure:
             if "Stale file handle" not in str(failure):
-                raise ProgramSilent(str(failure)) from None  # "Host is down", from a soft mount
+                # A soft mount reports a dead server as an error, such as "Host is down".
+                raise ProgramSilent(str(failure)) from None
         # The server has replaced the exported directory. Programs can't use the old one any more, so remount.
         self._unmount(mount.path, "--lazy")
         self._mount(mount)
@@ -210,7 +215,8 @@ class Mounts:
             raise StorageError(f"{error.strerror}: '{error.filename}'") from error
         options = ("-o", mount.options) if mount.options else ()
         command = (mount.program, mount.source, str(mount.path), *options)
-        if mount.has_password:  # mount.cifs(8) reads it from stdin, and would not strip a newline
+        if mount.has_password:
+            # mount.cifs(8) reads the password from stdin. Send no newline, because it would not be stripped.
             self._run(command, MOUNT_DEADLINE_S, self._password(mount.storage), {"PASSWD_FD": "0"})
         else:
             self._run(command, MOUNT_DEADLINE_S)
@@ -245,7 +251,7 @@ class Mounts:
 
 
 def _read_table(table: Path) -> Iterator[Mounted]:
-    """Yields the lines of mountinfo (proc_pid_mountinfo(5))."""
+    """Yields the entries of the kernel's mount table. For the format, see proc_pid_mountinfo(5)."""
     for line in table.read_text(errors="surrogateescape").splitlines():
         place, _, rest = line.partition(" - ")
         words = place.split()

@@ -33,8 +33,9 @@ class NfsStorage(NetworkStorage):
     def mount(self) -> Mount:
         server, options = host(self.entry.options["server"]), self.entry.options.get("options")
         address = f"[{server}]" if ":" in server else server
-        # With retry=0, mounting an unresponsive server fails soon instead of after two minutes, and is tried
-        # again later. Guests' reads and writes still wait for the server (nfs(5): hard, the default).
+        # With retry=0, mounting an unresponsive server fails soon instead of after two minutes. The daemon
+        # tries again later. Guests' reads and writes still wait for the server, because the mount option
+        # "hard" is the default (nfs(5)).
         words = ("retry=0", options, "nosuid", "nodev")
         return Mount(
             storage=self.id,

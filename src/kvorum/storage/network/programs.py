@@ -16,7 +16,7 @@ PACKAGES: Mapping[str, str] = {
     "mount.cifs": "cifs-utils",
     "smbclient": "smbclient",
 }
-"""The Debian packages of programs that a node may lack."""
+"""Maps each program that may be missing on a node to the Debian package that provides it."""
 
 
 class ProgramMissing(StorageError):
@@ -40,10 +40,11 @@ class ProgramSilent(StorageError):
 def run(
     command: Sequence[str], deadline_s: float, given: str = "", settings: Mapping[str, str] | None = None
 ) -> str:
-    """Run a program with ``given`` as stdin and ``settings`` added to its environment; returns stdout.
+    """Run a program and return its standard output. Blocks.
 
-    Blocks. At the deadline, the program and its children are killed. Raises ``ProgramMissing``,
-    ``ProgramFailed`` and ``ProgramSilent``.
+    ``given`` is sent to the program's standard input, and ``settings`` is added to its environment. At the
+    deadline, the program and its children are killed. Raises ``ProgramMissing``, ``ProgramFailed`` and
+    ``ProgramSilent``.
     """
     try:
         process = subprocess.Popen(
@@ -71,7 +72,8 @@ def run(
                 os.killpg(process.pid, signal.SIGKILL)
     if process.returncode:
         said = errors.decode(errors="replace").strip().splitlines()
-        lines = [line for line in said if not line.startswith("Refer to the ")]  # mount.cifs's last line
+        # mount.cifs ends its output with a pointer to its manual, which says nothing about the error.
+        lines = [line for line in said if not line.startswith("Refer to the ")]
         failure = ProgramFailed(lines[-1] if lines else f"'{command[0]}' ended with {process.returncode}")
         failure.errors = "\n".join(said)
         raise failure

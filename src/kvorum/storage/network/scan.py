@@ -48,7 +48,7 @@ def exports(server: str, run: Run = programs.run) -> list[Export]:
 def shares(
     server: str, username: str = "", password: str = "", domain: str = "", run: Run = programs.run
 ) -> list[Share]:
-    """Returns the shares of an SMB server that hold files (smbclient(1))."""
+    """Returns the file shares of an SMB server, as smbclient(1) lists them. Hidden shares are left out."""
     who = ("--user", username) if username else ("--no-pass",)
     group = ("--workgroup", domain) if domain else ()
     command = ("smbclient", "--grepable", *who, *group, "--list", server)

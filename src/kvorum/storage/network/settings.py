@@ -35,5 +35,5 @@ def wrong_options(entry: StorageEntry, own: Collection[str]) -> Wrong | None:
 
 
 def host(server: str) -> str:
-    """Returns the address of a server without the brackets of IPv6."""
+    """Returns a server's address without the square brackets that may enclose an IPv6 address."""
     return server.strip("[]")

@@ -1,10 +1,13 @@
-"""Runs each storage call in a separate worker process, which exits when the caller disconnects.
+"""Runs each operation on a network storage in its own worker process.
 
-``launcher`` starts one long-lived process that runs ``serve``. For each call, that process receives a socket
-and forks a worker, which therefore has nothing to import. The worker receives a ``Call``, sends any number of
-``Reserving`` and ``Progress`` messages, and ends with ``Done`` or ``Failed``. Each message is a pickled
-object, preceded by its length. Pickle is safe here, because both ends are Kvorum's own processes and no other
-process has the sockets.
+The module ``launcher`` starts one long-lived process that runs ``serve``. For each operation, the daemon
+sends a socket to that process, which forks a worker. Forking saves the worker from importing any modules.
+
+The worker receives a ``Call`` on the socket, sends any number of ``Reserving`` and ``Progress`` messages, and
+ends with ``Done`` or ``Failed``. It exits early if the daemon closes the socket.
+
+Each message is a pickled object, preceded by its length. Pickle is safe here, because both ends are Kvorum's
+own processes and no other process has the sockets.
 """
 
 from __future__ import annotations
@@ -38,7 +41,7 @@ LENGTH = struct.Struct("!I")
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """A call of a ``MountedDirectory``'s method."""
+    """The daemon's request to run a method of ``MountedDirectory``."""
 
     type: str
     storage: str
@@ -102,7 +105,10 @@ class MountedDirectory(DirectoryStorage):
         self._device = device
 
     def check(self) -> None:
-        """Raise ``StorageError`` if the file system was unmounted, as data would go to the local disk."""
+        """Raise ``StorageError`` if the storage is no longer mounted.
+
+        Without this check, data would be written to the local disk under the mount point.
+        """
         if self.root.stat().st_dev != self._device:
             raise StorageError(f"storage '{self.id}': '{self.root}' was just unmounted; try again")
 
@@ -130,7 +136,11 @@ class MountedDirectory(DirectoryStorage):
         return await self.import_disk(vmid, source, format, progress, reserving, rate_bytes_s)
 
     async def read_source(self, volume: VolumeId, snapshot: str | None) -> Source:
-        """Returns the ``Source`` that ``reading`` yields, because a context manager can't cross processes."""
+        """Returns the ``Source`` from which to copy a volume or its snapshot.
+
+        The daemon calls this instead of ``reading``, because a context manager can't be sent to another
+        process.
+        """
         async with self.reading(volume, snapshot) as source:
             return source
 
@@ -143,11 +153,11 @@ def encode(message: object) -> bytes:
 
 def decode(data: bytes) -> Any:
     """Unpickles a message. ``data`` does not include the length prefix."""
-    return pickle.loads(data)  # noqa: S301  # from our own process, see above
+    return pickle.loads(data)  # noqa: S301  # safe: see the module's docstring
 
 
 class _Parent:
-    """The connection to the daemon that waits for the result."""
+    """A worker's connection to the daemon."""
 
     def __init__(self, connection: socket.socket) -> None:
         self._source = connection.makefile("rb")

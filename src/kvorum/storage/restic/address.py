@@ -1,7 +1,8 @@
-"""Checks the address of a repository. Pure.
+"""Checks the address of a restic repository. Pure.
 
-restic accepts more forms of addresses than are allowed here. Some of them run an arbitrary program
-(``rclone:``), which would give root access to any user who may add a storage.
+Only a directory and the forms ``sftp:``, ``rest:`` and ``s3:`` are allowed, although restic accepts more.
+Some other forms, such as ``rclone:``, can run an arbitrary program. That would give root access to any user
+who may add a storage.
 """
 
 from __future__ import annotations
@@ -24,7 +25,10 @@ _ALLOWED = "/DIRECTORY, sftp:USER@HOST:/DIRECTORY, rest:https://HOST/NAME, s3:HO
 
 
 def wrong_address(address: str) -> Wrong | None:
-    """Checks a repository's address. Returns the error, which never includes a password, or ``None``."""
+    """Returns what is wrong with a repository's address, or ``None`` if it is valid.
+
+    If a URL contains a login, the error does not repeat the URL, so that the password is not shown.
+    """
     if any(re.fullmatch(form, address) for form in _FORMS):
         return None
     if re.search(r"://.*@", address):

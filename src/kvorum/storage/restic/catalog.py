@@ -1,9 +1,11 @@
-"""Finds the backups among the snapshots of a repository. Pure.
+"""Finds the backups among the snapshots of a restic repository. Pure.
 
-A backup consists of one *data snapshot* and its *records*, which are tiny snapshots with the backup's
-metadata in a tag. The first record says that the backup is complete and was read back. Later records change
-the backup's notes, protect it, or mark it as removed. Changes are stored this way because restic can add a
-snapshot while other nodes write their backups, but can change or forget one only under an exclusive lock.
+A backup consists of one *data snapshot* and one or more *records*. A record is a tiny snapshot that carries
+the backup's metadata in a tag. The first record says that the backup is complete, and that its data was read
+back as a check. Later records change the backup's notes, protect it, or mark it as removed.
+
+Each change is a new snapshot, because restic can add a snapshot while other nodes write their backups.
+Changing or forgetting an existing snapshot would need an exclusive lock.
 
 **The tags are a stored format.** Add fields, but never rename or remove one.
 """
@@ -36,9 +38,15 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A change to a backup's metadata. A field that is ``None`` leaves the earlier value unchanged."""
 
     key: str
-    """The id of the backup's point in time. Unlike a snapshot's id, it survives ``restic copy``."""
+    """The id that links this record to its data snapshot. It identifies the backup's point in time.
+
+    The snapshot's own id is not used for this, because ``restic copy`` changes it.
+    """
     number: int = 0
-    """The record's sequence number within its backup. Times can't order records, as nodes' clocks differ."""
+    """The record's sequence number within its backup.
+
+    Records can't be ordered by their times, because the nodes' clocks may differ.
+    """
     size: int | None = None
     """The size of the disks in bytes."""
     added: int | None = None
@@ -59,7 +67,7 @@ class Backup:
     """A complete backup."""
 
     name: str
-    """The name of its volume, without the storage."""
+    """The backup's volume id, without the ``STORAGE:`` prefix."""
     vmid: int
     snapshot: Listed
     state: Record
@@ -75,12 +83,14 @@ class Catalog:
     garbage: tuple[str, ...] = ()
     """The ids of the data snapshots that are no longer needed.
 
-    They belong to removed backups, or to interrupted backups of a guest that has a newer complete one.
+    This is the data of removed backups. The data of an interrupted backup is included too, once its guest has
+    a newer complete backup.
     """
     spent: tuple[str, ...] = ()
-    """The snapshot ids of the records of removed backups.
+    """The ids of the record snapshots that belong to removed backups.
 
-    Run ``restic forget`` on them only after ``garbage``, or a removed backup could reappear.
+    Run ``restic forget`` on the snapshots in ``garbage`` first, and on these afterwards. In the opposite
+    order, a removed backup could reappear.
     """
 
     def named(self, name: str) -> Backup | None:
@@ -120,7 +130,10 @@ def catalog_of(snapshots: Sequence[Listed]) -> Catalog:
 
 
 def _records(snapshots: Iterable[Listed]) -> tuple[dict[str, list[tuple[str, Record]]], bool]:
-    """Returns a mapping from backup key to (snapshot id, record) pairs, and whether all were readable."""
+    """Returns the records found in the snapshots' tags, and whether every record could be decoded.
+
+    The records are grouped by their backup's key, as pairs of (snapshot id, record).
+    """
     found, all_read = defaultdict[str, list[tuple[str, Record]]](list), True
     for snapshot in snapshots:
         for tag in (tag for tag in snapshot.tags if tag.startswith(_RECORD)):
@@ -136,7 +149,8 @@ def _merged(key: str, records: Iterable[tuple[str, Record]]) -> Record:
     state = Record(key=key)
     for _, record in sorted(records, key=lambda each: (each[1].number, each[0])):
         changes = {name: value for name, value in msgspec.structs.asdict(record).items() if value is not None}
-        # A later record shows that a user still saw the backup, so the removal had not taken effect.
+        # A record with a higher number cancels an earlier removal. Its writer could still see the backup,
+        # so the removal had not taken effect.
         removed = record.removed or (state.removed and record.number == state.number)
         state = msgspec.structs.replace(state, **{**changes, "removed": removed})
     return state

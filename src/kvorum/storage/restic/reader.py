@@ -1,7 +1,7 @@
-"""Reads the catalogs of repositories, and remembers whether they answered.
+"""Reads the catalog (the list of backups) of a restic repository, and remembers whether that succeeded.
 
-Each start of restic takes half a second of processor time to derive its key. So concurrent callers share one
-read of the catalog, and a storage's status comes from the last read.
+Every restic process spends half a second of processor time on deriving the encryption key. To start fewer of
+them, concurrent callers share one read, and a storage's status is taken from the last read.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ DEADLINE_S = 60.0
 
 
 class CatalogReader:
-    """Reads the catalog of one repository, with at most one restic at a time. Its methods block."""
+    """Reads the catalog of one repository, with at most one restic process at a time. Its methods block."""
 
     def __init__(self, repository: Repository) -> None:
         self.repository = repository
@@ -44,9 +44,10 @@ class CatalogReader:
             return self._last()
 
     def check(self) -> None:
-        """Raise the ``StorageError`` of the last read of the catalog, if that read failed.
+        """Raise ``StorageError`` if the last read of the catalog failed.
 
-        If the last read is old, this starts a new one in the background. If there was none, it waits for one.
+        If the catalog has never been read, this reads it first. If the last read is out of date, this starts
+        a new one in the background and does not wait for it.
         """
         if self._result is None:
             self.read()

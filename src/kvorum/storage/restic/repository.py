@@ -2,8 +2,8 @@
 
 StorageError
 └── ResticError
-    ├── RepositoryMissing   nothing has been created at the address
-    └── RepositoryLocked    the lock of another restic prevents the command
+    ├── RepositoryMissing   there is no repository at the address
+    └── RepositoryLocked    another restic process has locked the repository
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from kvorum.storage.network.programs import ProgramFailed, ProgramSilent
 
 DEADLINE_S = 120.0
 END_S = 10.0
-"""How long an interrupted restic may take to remove its lock before it is killed."""
+"""How long restic gets to remove its lock and exit after SIGINT. After that, it is killed."""
 LOCK_WAIT_S = 3600.0
 """How long a backup waits for a locked repository. A lock left by a dead node expires within this time."""
 LOCK_RETRY_S = 10.0
@@ -45,7 +45,7 @@ class RepositoryMissing(ResticError):
 
 
 class RepositoryLocked(ResticError):
-    """The lock of another restic prevents the command."""
+    """The command can't run, because another restic process has locked the repository."""
 
 
 class _Lock(msgspec.Struct):
@@ -59,7 +59,10 @@ class _Message(msgspec.Struct):
 
 
 class Repository(msgspec.Struct, frozen=True, kw_only=True):
-    """The address and the secrets of a repository. restic gets them only in its environment."""
+    """The address and the passwords of a repository.
+
+    They are passed to restic in environment variables, never on its command line.
+    """
 
     storage: str
     address: str
@@ -67,7 +70,7 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
     username: str = ""
     server_password: str = ""
     folder: str
-    """A directory of this node, for restic's cache and for mounts."""
+    """A local directory for restic's cache and for the mount points of ``restic mount``."""
 
     def __repr__(self) -> str:
         return f"Repository({self.address!r})"
@@ -100,7 +103,10 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
         }
 
     def run(self, *words: str, given: str = "", deadline_s: float = DEADLINE_S) -> str:
-        """Run a short command with input ``given``; returns its output. Blocks. Raises ``StorageError``."""
+        """Run a short restic command and return its output. Blocks. Raises ``StorageError``.
+
+        ``given`` is sent to restic's standard input.
+        """
         try:
             return programs.run(("restic", *words), deadline_s, given, self.environment())
         except ProgramSilent as silent:
@@ -139,17 +145,18 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
                         await process.wait()
 
     def remove_stale_locks(self) -> None:
-        """Remove the locks that killed programs have left. Blocks. Raises ``StorageError``.
+        """Remove the locks that killed restic processes have left. Blocks. Raises ``StorageError``.
 
-        ``restic unlock`` tests whether the process of a lock exists by sending it SIGHUP. After a reboot,
-        that pid may belong to a guest's QEMU, which the signal would terminate. So if the pid of an unexpired
-        lock belongs to another program, no lock is removed.
+        Each lock contains the pid of its owner, and ``restic unlock`` sends SIGHUP to that pid to test
+        whether the owner is alive. After a reboot, the pid may belong to a guest's QEMU, which the signal
+        would terminate. So this method does nothing while an unexpired lock from this node contains the pid
+        of another program.
         """
         for name in self.run("list", "locks", "--no-lock").split():
             try:
                 lock = msgspec.json.decode(self.run("cat", "lock", name, "--no-lock"), type=_Lock)
             except (ResticError, msgspec.MsgspecError):
-                return  # its owner has probably just replaced it
+                return  # the lock's owner has probably just replaced it with a fresh one
             if _names_another_program(lock):
                 return
         self.run("unlock")
@@ -198,9 +205,9 @@ class Snapshot(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def is_failed_upload(line: str) -> bool:
-    """Returns whether an output line reports a failed upload.
+    """Returns whether a line of restic's output reports a failed upload.
 
-    The caller must then interrupt restic, because version 0.18 may wait forever.
+    If so, the caller must interrupt restic, because restic 0.18 may hang forever after this error.
     """
     return re.match(r"Save\(<data/\w+>\) failed: ", line) is not None
 

@@ -40,18 +40,21 @@ from kvorum.storage.restic.repository import (
 T = TypeVar("T")
 FORMAT = "restic"
 MOST_NOTES_BYTES = 8 << 10
-"""The size limit for notes. They go on restic's command line, and every listing reads all of them."""
+"""The size limit for a backup's notes.
+
+Notes are passed on restic's command line, and listing the backups reads the notes of all of them.
+"""
 CONNECT_DEADLINE_S = 20.0
 CHECK_EVERY_S = 60.0
 FAILED_CHECKS = 3
-"""The number of consecutive failed connection checks after which running work is cancelled.
+"""How many connection checks in a row must fail before a running operation is cancelled.
 
-A single check may fail just because a backup saturates the link.
+A single check may fail just because a backup saturates the network link.
 """
 
 
 class ResticStorage(StorageKind):
-    """A repository of restic."""
+    """A storage that keeps backups in a restic repository."""
 
     type = "restic"
     keys: ClassVar[tuple[str, ...]] = ("repository", "username", "prune-backups", "shared")
@@ -102,11 +105,10 @@ class ResticStorage(StorageKind):
         await self.catalog()
 
     async def catalog(self, *, create: bool = False) -> Catalog:
-        """Returns the content of the repository. Raises ``StorageError``.
+        """Returns the catalog of the backups in the repository. Raises ``StorageError``.
 
-        With ``create``, a missing repository is initialized if the address is a server or an empty directory.
-        It is not initialized if the directory itself is missing, because the disk is then probably not
-        mounted.
+        With ``create``, a missing repository is initialized on a server or in an existing empty directory. If
+        the directory itself is missing, nothing is created, because its disk is probably not mounted.
         """
         try:
             return await asyncio.to_thread(self._reader.read)
@@ -154,9 +156,14 @@ class ResticStorage(StorageKind):
         return Snapshot(repository=self.repository, id=backup.snapshot.id, volume=str(volume))
 
     async def complete(self, volume: VolumeId, record: Record) -> None:
-        """Mark a backup as complete after its data snapshot was read back. Raises ``StorageError``."""
+        """Mark a backup as complete. Raises ``StorageError``.
+
+        Call this after the backup's data has been read back from the repository as a check.
+        """
         await self._add(record, LOCK_WAIT_S)
-        await self._backup(volume)  # no lock was held since the read-back, so the data may be gone
+        # Check that the backup still exists. The repository was not locked after the data was read back, so
+        # another node may have removed the data in the meantime.
+        await self._backup(volume)
 
     async def annotate(self, volume: VolumeId, notes: str | None, protected: bool | None) -> None:
         if (size := len((notes or "").encode(errors="replace"))) > MOST_NOTES_BYTES:
@@ -186,10 +193,12 @@ class ResticStorage(StorageKind):
             else:
                 await asyncio.to_thread(self.repository.remove_stale_locks)
             say(f"freeing unused space on storage '{self.id}'")
-            # restic needs free space to rewrite files that are partly used.
+            # Repacking partly used files needs free space, so skip it if the storage is full.
             limit = ("--max-repack-size", "0") if full else ()
             await self.while_it_answers(self.repository.follow("prune", *limit, say=say))
-            if catalog.spent:  # kept until now, as a marker that the repository needs pruning
+            # Forget the records of removed backups last. If the prune fails, they remain, and the next call
+            # prunes again.
+            if catalog.spent:
                 await self._run("forget", *catalog.spent)
         except RepositoryLocked:
             say(f"storage '{self.id}' is in use; a later backup job frees the space of removed backups")
@@ -230,7 +239,7 @@ class ResticStorage(StorageKind):
         return StorageError(f"storage '{self.id}' only keeps backups made by vzdump; choose another storage")
 
     def _is_empty(self) -> bool:
-        """Returns whether the address is an empty directory. Blocks."""
+        """Returns whether the repository's address is the path of an empty directory. Blocks."""
         try:
             return self.repository.directory is not None and not any(self.repository.directory.iterdir())
         except OSError:
