@@ -1,10 +1,13 @@
-"""Sends notifications about events by mail, Gotify or webhook. Matchers choose the targets.
+"""Sends notifications about events by mail, Gotify or webhook.
 
     notifier = services.get(Notifier)
     await notifier.tell(Event("fencing", "error", {"hostname": "n3"}, {"node": "n3"}))
 
-``tell`` only writes to this node's queue, so it never waits for a server. ``Conditions`` reports events of
-the whole cluster, such as a lost node, from one node only.
+A target is a configured destination, such as a mail server with recipients. A matcher is a set of rules that
+chooses which notifications go to which targets.
+
+``tell`` only writes to this node's queue, so it never waits for a server. Some events, such as a lost node,
+concern the whole cluster. ``Conditions`` makes sure that only one node reports them.
 """
 
 from kvorum.notifications.model import Event, Notification, Severity

@@ -1,8 +1,8 @@
 """Chooses the targets of a notification. Users' regular expressions are evaluated in a child process.
 
 Some expressions, such as ``(a+)+!``, take hours for a short text, and can't be interrupted within a process.
-So the child process is killed after a deadline. All rules with an expression then count as a match, so that
-no notification is lost.
+So the child process is killed after a deadline. Every rule with a regular expression is then decided in
+favour of sending, so that no notification is lost.
 """
 
 from __future__ import annotations

@@ -9,9 +9,9 @@ from kvorum.storage import StorageRecord
 from kvorum.store import Membership
 
 LOST_AFTER_S = 300.0
-"""Seconds after which a lost node or a lost quorum is reported. A reboot takes less."""
+"""Seconds after which a lost node or a lost quorum is reported. This is longer than a reboot takes."""
 FULL, ROOM_AGAIN = 0.9, 0.85
-"""A storage counts as nearly full from a usage of ``FULL`` on, until it drops below ``ROOM_AGAIN``."""
+"""A storage counts as nearly full once its usage reaches ``FULL``, until it drops below ``ROOM_AGAIN``."""
 
 
 def is_lowest(membership: Membership, node: str) -> bool:
@@ -27,10 +27,10 @@ class LostNodes:
         self._since: dict[str, float] = {}
 
     def look(self, membership: Membership, told: Collection[str], now: float) -> set[str]:
-        """Returns the nodes that have been offline for ``LOST_AFTER_S``.
+        """Returns the nodes that have been offline for at least ``LOST_AFTER_S``.
 
-        ``told`` contains the nodes that were already reported. They count as lost for as long as they are
-        offline.
+        ``told`` contains the nodes that were already reported. They stay in the result for as long as they
+        are offline.
         """
         silent = {member.name for member in membership.members if not member.online}
         self._since = {name: min(self._since.get(name, now), now) for name in silent}
@@ -49,7 +49,10 @@ class LostQuorum:
         self._told = False
 
     def look(self, membership: Membership, node: str, now: float) -> bool:
-        """Returns ``True`` once for each loss that lasts longer than ``LOST_AFTER_S``."""
+        """Returns whether this node should report the loss of quorum now.
+
+        The result is true only once per loss, after the loss has lasted for ``LOST_AFTER_S``.
+        """
         if membership.quorate:
             self._since, self._told = None, False
             return False
@@ -61,7 +64,7 @@ class LostQuorum:
 
 
 def quorum_lost(node: str, membership: Membership) -> Event:
-    """Returns the event of lost quorum, as a node sees it."""
+    """Returns the event that reports a loss of quorum, with the nodes that ``node`` can't reach."""
     missing = [member.name for member in membership.members if not member.online]
     return Event(
         "quorum-lost",
@@ -72,7 +75,7 @@ def quorum_lost(node: str, membership: Membership) -> Event:
 
 
 def node_lost(names: Sequence[str], membership: Membership) -> Event:
-    """Returns the event of lost nodes."""
+    """Returns the event that reports the nodes in ``names`` as lost."""
     online = sum(member.online for member in membership.members)
     return Event(
         "node-lost",
@@ -83,19 +86,21 @@ def node_lost(names: Sequence[str], membership: Membership) -> Event:
 
 
 def full_storages(records: Mapping[str, Sequence[StorageRecord]], told: Collection[str]) -> set[str]:
-    """Returns the nearly full storages, as ``STORAGE`` if shared and as ``STORAGE NODE`` if local.
+    """Returns the keys of the storages that are nearly full.
 
-    ``told`` contains the storages that were already reported, in the same form.
+    A shared storage's key is its name. A local storage's key also names the node, such as ``local n1``.
+    ``told`` contains the keys that were already reported.
     """
     shares = _shares(records)
-    silent = {key for key in told if key not in shares}  # its node may be off
+    # A reported storage without usage data stays in the result, because its node may just be off.
+    silent = {key for key in told if key not in shares}
     return silent | {
         key for key, (share, _) in shares.items() if share >= (ROOM_AGAIN if key in told else FULL)
     }
 
 
 def storage_full(keys: Sequence[str], records: Mapping[str, Sequence[StorageRecord]]) -> Event:
-    """Returns the event of storages that are nearly full."""
+    """Returns the event that reports the storages in ``keys`` as nearly full."""
     shares = _shares(records)
     storages = []
     for key in keys:

@@ -3,9 +3,11 @@
     conditions.add("backup-overdue", look, make)
 
 ``look`` returns the objects that the condition applies to now, such as the ids of VMs. ``make`` builds one
-event from the objects that have not been reported yet. A file in the store lists the reported objects. Only
-the node that adds an object to this file reports it, so no object is reported twice when another node takes
-over the checks. An object is removed from the file when the condition no longer applies to it.
+event from the objects that have not been reported yet.
+
+A file in the store lists the reported objects. A node reports an object only after it has added the object to
+this file itself. So no object is reported twice when another node takes over the checks. An object is removed
+from the file when the condition no longer applies to it.
 """
 
 from __future__ import annotations
@@ -56,7 +58,11 @@ class Conditions:
         prefixes: Sequence[str] = ("ha/manager_status",),
         clock: Callable[[], float] = time.time,
     ) -> None:
-        """The conditions are also checked when a file changes whose path starts with one of ``prefixes``."""
+        """Set up the checks. ``tell`` is called with each event to report.
+
+        ``prefixes`` are path prefixes in the store. A change to a file with one of these prefixes triggers a
+        check at once.
+        """
         self._store = store
         self._tell = tell
         self._prefixes = tuple(prefixes)
@@ -86,7 +92,7 @@ class Conditions:
                         await self._changed.wait()
 
     async def check(self, name: str) -> None:
-        """Check a condition, and report the objects that it newly applies to.
+        """Check a condition, and report the affected objects that have not been reported yet.
 
         Raises ``KvorumError`` without quorum.
         """
@@ -110,7 +116,10 @@ class Conditions:
 
 
 def speaks(membership: Membership, node: str) -> bool:
-    """Returns whether this node has the lowest id of all online nodes, and the cluster has quorum."""
+    """Returns whether ``node`` is the one that checks and reports the conditions.
+
+    This is the online node with the lowest id. Without quorum, no node checks them.
+    """
     return membership.quorate and is_lowest(membership, node)
 
 

@@ -1,10 +1,11 @@
-"""Reads and changes notifications.cfg, and priv/notifications.cfg with the secrets of targets. Pure.
+"""Parses and edits the configuration of targets and matchers. Pure.
 
     configuration = Configuration.parse(text, private_text)
     configuration.targets["relay"].get("server")
 
-Both files have the same section names. An edit changes only the lines of its options. The target
-``mail-to-root`` and the matcher ``default-matcher`` are built in, so they exist without a section.
+The settings are in notifications.cfg. The targets' secrets are in priv/notifications.cfg, under the same
+section names. An edit touches only the lines of the changed options. The target ``mail-to-root`` and the
+matcher ``default-matcher`` are built in, so they exist without a section.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ PRIVATE_FILE = "priv/notifications.cfg"
 
 MATCHER = "matcher"
 SECRETS: Mapping[str, str] = {"smtp": "password", "gotify": "token", "webhook": "secret"}
-"""Maps each type of target that has a secret to the option that holds the secret in the private file."""
+"""Maps a type of target to the name of its secret option, which is stored in the private file."""
 TARGETS = ("sendmail", *SECRETS)
 LISTS = frozenset(
     {"header", "mailto", "mailto-user", "match-calendar", "match-field", "match-severity", "secret", "target"}
@@ -142,7 +143,10 @@ class Configuration:
         return changed if secrets is None else changed._with_secrets(entry.type, entry.name, secrets)
 
     def without(self, entry: Entry) -> Configuration:
-        """Returns a copy without an entry and its secrets. A built-in entry is reset to its defaults."""
+        """Returns a copy from which ``entry`` and its secrets are removed.
+
+        A built-in entry is not removed, but reset to its defaults.
+        """
         file = self.file
         if self._written(entry):
             file = file.without(entry.section)

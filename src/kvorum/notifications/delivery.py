@@ -1,8 +1,8 @@
-"""Delivers this node's notifications, which wait in files until their targets have accepted them.
+"""Delivers this node's notifications from a queue on disk.
 
-Because of this queue, the sender of an event never waits for a server. If the daemon dies between the
-delivery and the removal of the file, the target gets the notification twice. Both copies of a mail then have
-the same Message-ID.
+Each notification stays in a file until its target has accepted it. So the code that reports an event never
+waits for a server. If the daemon dies after a delivery but before it removes the file, the target gets the
+notification twice. Both copies of a mail then have the same Message-ID.
 """
 
 from __future__ import annotations
@@ -26,9 +26,12 @@ from kvorum.notifications.waiting import GIVE_UP_S, MOST, Waiting, delivered, fa
 log = logging.getLogger(__name__)
 
 LONGEST_WAIT_S = 60.0
-"""The maximum time between two checks of the queue, in seconds. The system clock may change during a wait."""
+"""The maximum time between two checks of the queue, in seconds.
+
+The wait is limited because the system clock may be changed in the meantime.
+"""
 Send = Callable[[Waiting], Awaitable[None]]
-"""Delivers a notification. Raises ``KvorumError``."""
+"""A function that delivers a notification, or raises ``KvorumError``."""
 
 
 class Deliveries:
@@ -37,7 +40,7 @@ class Deliveries:
     def __init__(
         self, folder: Path, send: Send, note: Callable[[str], None], clock: Callable[[], float] = time.time
     ) -> None:
-        """``note`` writes a sentence to the cluster log."""
+        """Keep the queue in ``folder``. ``note`` is a function that writes a message to the cluster log."""
         self._folder = folder
         self._send = send
         self._note = note
@@ -47,7 +50,10 @@ class Deliveries:
         self._changed = asyncio.Event()
         self._numbers = itertools.count()
         self._adding = asyncio.Lock()
-        """Keeps ``run`` from loading a file that ``put`` is still adding, which would be sent twice."""
+        """A lock that keeps ``run`` from loading the queue while ``put`` is adding a notification.
+
+        Without the lock, the new notification could be sent twice.
+        """
 
     @property
     def waiting(self) -> tuple[Waiting, ...]:

@@ -11,7 +11,7 @@ from kvorum.core.errors import KvorumError
 
 
 class DeliveryError(KvorumError):
-    """A server can't be reached or does not answer. Other notifications for it have to wait too."""
+    """A target's server can't be reached or does not answer. All notifications for the target then wait."""
 
 
 class Refused(DeliveryError):

@@ -2,10 +2,15 @@
 
     render("{{#if fields.[job-id]}}Job {{fields.[job-id]}}: {{/if}}{{escape title}}", values)
 
-Supported are variables, ``{{#if}}``, ``{{#unless}}`` and ``{{#each}}`` with ``{{else}}``, comments,
-``{{~ ~}}``, and helpers, whose arguments may be variables, texts, numbers or calls in parentheses. A missing
-variable is an empty text. A line that only has the tag of a block leaves no blank line
-(handlebarsjs.com, "Whitespace control").
+This module supports these parts of Handlebars:
+
+- Variables. A missing variable renders as an empty string.
+- The blocks ``{{#if}}``, ``{{#unless}}`` and ``{{#each}}``, each with an optional ``{{else}}``.
+- Helpers. Their arguments may be variables, strings, numbers, or helper calls in parentheses.
+- Comments, and ``{{~ ~}}`` to strip whitespace.
+
+If a line contains nothing but a block's tag, the whole line is left out of the result (handlebarsjs.com,
+"Whitespace control").
 """
 
 from __future__ import annotations
@@ -21,9 +26,9 @@ Helper = Callable[..., object]
 MOST_CHARACTERS = 1 << 20
 """The maximum length of a result, so that no template can fill the memory."""
 _COST = 50
-"""The number of characters that each variable and each loop iteration adds to the counted length.
+"""The cost of each variable and each loop iteration, counted as characters against ``MOST_CHARACTERS``.
 
-This way, ``MOST_CHARACTERS`` also limits the run time of a template that produces little text.
+This way, the length limit also limits the run time of a template that produces little text.
 """
 _TAG = re.compile(
     r"\{\{!--.*?--~?\}\}|\{\{\{(?P<raw>[^{}]*)\}\}\}|\{\{(?P<left>~?)(?P<tag>[^{}]*?)(?P<right>~?)\}\}",
@@ -37,7 +42,7 @@ _NUMBER = re.compile(r"-?\d+")
 
 
 class TemplateError(ValueError):
-    """A template can't be rendered; the sentence says why."""
+    """A template can't be rendered. The message says why."""
 
 
 def _size(count: object) -> str:
@@ -85,7 +90,7 @@ class _Output:
 
 
 def render(template: str, values: Mapping[str, object], *, escape_html: bool = False) -> str:
-    """Returns the template's text with these values. Raises ``TemplateError``."""
+    """Returns the template, filled in with ``values``. Raises ``TemplateError``."""
     out: list[str] = []
     _Rendering(out, escape_html).parts(_parse(template).parts, [values])
     return "".join(out)
@@ -203,7 +208,10 @@ def _evaluate(expression: str, scopes: Sequence[Mapping[str, object]]) -> object
 def _call(
     words: Sequence[re.Match[str]], scopes: Sequence[Mapping[str, object]]
 ) -> tuple[object, Sequence[re.Match[str]]]:
-    """Evaluate words up to the end or a closing parenthesis; returns the value and the remaining words."""
+    """Evaluate an expression's tokens, up to their end or to a closing parenthesis.
+
+    Returns the value and the remaining tokens.
+    """
     if not words:
         raise TemplateError("'{{}}' names no variable")
     name = words[0]["name"]

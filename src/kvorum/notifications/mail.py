@@ -16,9 +16,9 @@ AUTHOR = "Kvorum"
 
 
 def recipients(mailto: Iterable[str], users: Iterable[str], addresses: Mapping[str, str]) -> tuple[str, ...]:
-    """Returns the addresses in ``mailto`` and those of ``users``, without duplicates.
+    """Returns the addresses in ``mailto`` plus the addresses of ``users``, without duplicates.
 
-    ``addresses`` maps user names to mail addresses. Raises ``KvorumError`` if no recipient results.
+    ``addresses`` maps user names to mail addresses. Raises ``KvorumError`` if the result would be empty.
     """
     users = tuple(users)
     found = tuple(dict.fromkeys([*mailto, *(addresses[user] for user in users if addresses.get(user))]))

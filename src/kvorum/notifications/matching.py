@@ -34,7 +34,8 @@ def targets_of(
 def matches(matcher: Entry, notification: Notification, moment: datetime.datetime) -> bool:
     """Returns whether a matcher applies to a notification.
 
-    An invalid rule counts in favour of sending: as true, or as false if the matcher is inverted.
+    An invalid rule must not suppress a notification. So it counts as true, or as false if the matcher has
+    ``invert-match``.
     """
     results, inverted = [], matcher.flag("invert-match")
     for key, make in RULES.items():

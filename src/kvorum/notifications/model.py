@@ -19,7 +19,7 @@ class Event:
     type: str
     severity: Severity
     fields: Mapping[str, str] = field(default_factory=dict)
-    """The values that matchers compare, in addition to ``type``, such as ``hostname`` and ``job-id``."""
+    """The values that matchers can compare besides the event's type, such as ``hostname`` and ``job-id``."""
     data: Mapping[str, object] = field(default_factory=dict)
     """The values that templates can use."""
 

@@ -1,4 +1,4 @@
-"""Creates the notification about an event, and adds it to the queues of the targets that matchers choose."""
+"""Creates the notification about an event, and queues it for each target that the matchers choose."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ log = logging.getLogger(__name__)
 
 
 def configuration(store: Store) -> Configuration:
-    """Returns the present targets and matchers. Only root's daemons can read the secrets."""
+    """Returns the current targets and matchers.
+
+    Their secrets are readable only in daemons that run as root.
+    """
     texts = [file.text if (file := store.read(path)) else "" for path in (FILE, PRIVATE_FILE)]
     return Configuration.parse(*texts)
 
@@ -61,7 +64,7 @@ class Notifier:
             raise KvorumError(f"the test of target '{name}' failed: {error}") from None
 
     async def send(self, waiting: Waiting) -> None:
-        """Deliver a queued notification with the present settings of its target. Raises ``KvorumError``."""
+        """Deliver a queued notification with the current settings of its target. Raises ``KvorumError``."""
         if not waiting.target:
             await self._senders.mail_to(waiting.mailto, waiting.notification, waiting.id)
             return

@@ -32,7 +32,10 @@ class Senders:
     """Delivers notifications to targets. ``sendmail`` is the program for local mail."""
 
     def __init__(self, store: Store, hostname: str, sendmail: Path = SENDMAIL) -> None:
-        """``hostname`` is this node's fully qualified name. The default sender is ``root@HOSTNAME``."""
+        """Set up the delivery. ``hostname`` is this node's fully qualified name.
+
+        The default sender of mails is ``root@HOSTNAME``.
+        """
         self.hostname = hostname
         self._store = store
         self._sendmail = sendmail
@@ -68,7 +71,7 @@ class Senders:
         users = read_users(self._store).users
         addresses = {name: user.email for name, user in users.items()}
         if local:
-            addresses[ROOT] = addresses.get(ROOT) or "root"  # the node's own mailbox, or its alias
+            addresses[ROOT] = addresses.get(ROOT) or "root"  # root's local mailbox, or its mail alias
         to = mailto or mail.recipients(target.all("mailto"), target.all("mailto-user"), addresses)
         sender = self._sender(target.get("from-address"))
         message = mail.compose(notification, sender, target.get("author"), to, id)

@@ -1,4 +1,4 @@
-"""Starts and stops the delivery of notifications and the checks of conditions in the daemon."""
+"""Runs the daemon's background tasks for notifications: the delivery, and the checks of the cluster."""
 
 from __future__ import annotations
 
@@ -56,7 +56,8 @@ async def _watch_quorum(store: Store, notifier: Notifier) -> None:
     while True:
         if lost.look(store.membership, store.node, time.time()):
             await notifier.tell(cluster_state.quorum_lost(store.node, store.membership))
-        await asyncio.sleep(INTERVAL_S)  # no event signals that a loss has lasted long enough
+        # Poll, because no event signals that the quorum has been lost for long enough.
+        await asyncio.sleep(INTERVAL_S)
 
 
 def _register(conditions: Conditions, store: Store) -> None:

@@ -1,4 +1,4 @@
-"""Decides which waiting notification is sent next, and when a failed one is repeated. Pure.
+"""Decides which queued notification is sent next, and when a failed delivery is retried. Pure.
 
 A failed delivery is retried after ten seconds. The pause then doubles with each failure, up to an hour. After
 two days, the notification is dropped. If a target's server can't be reached, all notifications for that
@@ -31,7 +31,10 @@ class Waiting(msgspec.Struct, frozen=True):
     since: float
     """The time of the event, in Unix seconds."""
     mailto: tuple[str, ...] = ()
-    """The recipients who have not received the notification yet. If empty, all recipients of the target."""
+    """The recipients who have not received the notification yet.
+
+    Empty means all of the target's recipients.
+    """
     due: float = 0.0
     attempts: int = 0
     refused: bool = False

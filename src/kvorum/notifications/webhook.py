@@ -1,8 +1,8 @@
 """Creates the HTTP requests for webhooks and Gotify. Pure.
 
-In notifications.cfg and in the API, the body, the values of headers and the secrets are in base64:
-``header name=Content-Type,value=YXBwbGljYXRpb24vanNvbg==``. Headers and bodies may also be written by hand
-without base64.
+In notifications.cfg and in the API, a webhook's body, header values and secrets are encoded in base64:
+``header name=Content-Type,value=YXBwbGljYXRpb24vanNvbg==``. Someone who edits the file by hand may also write
+headers and bodies as plain text.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from kvorum.notifications.handlebars import TemplateError, render
 from kvorum.notifications.model import Notification
 
 PRIORITIES: Mapping[str, int] = {"info": 1, "notice": 3, "warning": 5, "error": 9, "unknown": 3}
-"""Maps severities to Gotify's priorities. The app makes a sound from 4 on, and a louder one from 8 on."""
+"""Maps severities to Gotify's priorities. Gotify's app makes a sound at 4 to 7, and a louder one above 7."""
 _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 
 
@@ -42,7 +42,10 @@ def request(target: Entry, notification: Notification) -> Request:
 
 
 def named(text: str) -> tuple[str, str | None]:
-    """Parse ``name=NAME[,value=BASE64]``; the value is decoded. Raises ``ValueError`` with a sentence."""
+    """Parse ``name=NAME[,value=BASE64]``, and return the name and the decoded value (or ``None``).
+
+    Raises ``ValueError`` with a message for the user.
+    """
     parts = property_string.parse(text)
     if not parts.get("name") or parts.keys() - {"name", "value"}:
         raise ValueError(f"'{parts.get('name', text)}' needs the form name=NAME,value=BASE64")
@@ -111,7 +114,10 @@ def check_url(url: str) -> None:
 
 
 def _lenient(text: str) -> tuple[str, str]:
-    """Parse ``name=NAME,value=VALUE``, or ``NAME: VALUE`` as people write it by hand."""
+    """Parse a header or secret into its name and value.
+
+    Accepts ``name=NAME,value=VALUE``, and also ``NAME: VALUE``, which people write by hand.
+    """
     if not text.startswith("name="):
         name, _, value = text.partition(":")
         return name.strip(), value.strip()

@@ -1,4 +1,4 @@
-"""Turns events into notifications by templates. Pure.
+"""Turns events into notifications by filling in templates. Pure.
 
 Users can add templates with the names ``TYPE-subject.txt.hbs``, ``TYPE-body.txt.hbs`` and
 ``TYPE-body.html.hbs``. If one of them fails, the built-in template is used.
@@ -16,7 +16,7 @@ FOLDER = "notification-templates/default"
 """The folder of the users' templates in /etc/pve."""
 
 Read = Callable[[str], str | None]
-"""A function that returns the text of a user's template by its file name, or ``None`` if there is none."""
+"""A function that takes a file name and returns the user's template of that name, or ``None``."""
 
 BUILT_IN: Mapping[str, tuple[str, str]] = {
     "vzdump": (
@@ -133,7 +133,7 @@ VMs are paused when no space is left on their storage.
 def notification(
     event: Event, timestamp: int, read: Read, common: Mapping[str, str]
 ) -> tuple[Notification, list[str]]:
-    """Returns the notification about an event, and a sentence for each of the users' templates that failed.
+    """Returns the notification about an event, and an error message for each user template that failed.
 
     ``common`` contains the values that all templates can use.
     """

@@ -1,5 +1,9 @@
 """Replicates guests: copies their disks on a schedule to another node, which keeps restore points.
 
-``schedule`` decides when a job runs, and ``replica`` what the target keeps and how disks are sent. Both are
-pure. ``source`` runs a job on the guest's node, and ``target`` receives it.
+The guest's node is the source of a replication job, and the receiving node is its target. The copy on the
+target is called the replica.
+
+- ``schedule`` decides when a job runs. It is pure.
+- ``replica`` decides what the target keeps and how each disk is sent. It is pure.
+- ``source`` sends the disks, and ``target`` receives them.
 """

@@ -1,7 +1,7 @@
 """Tests whether replicas boot: starts the newest restore point as a VM without a network, and removes the VM.
 
-The target of a job runs the tests on the job's schedule ``boot-test``, one at a time, and only if the node
-has enough free memory.
+The tests run on the job's target node, at the times that the job's option ``boot-test`` specifies. A node
+runs one test at a time, and only if it has enough free memory.
 """
 
 from __future__ import annotations
@@ -36,22 +36,26 @@ from kvorum.tasks.schedule import next_run
 log = logging.getLogger(__name__)
 
 KEY = "boot-tests"
-"""The key under which nodes publish the results."""
+"""The key under which each node publishes its boot test results in the store."""
 TTL_S = 60.0
 LOOK_S = 10.0
 
 
 class Result(msgspec.Struct, frozen=True, kw_only=True):
-    """The last test of a job's replica. Other versions read this, so fields may only be added."""
+    """The result of a job's last boot test. Other Kvorum versions read it, so fields may only be added."""
 
     job: str
     since: float
-    """The Unix time from which the next test is scheduled: the last test, or when the job was first seen."""
+    """The Unix time from which the next test is scheduled.
+
+    This is the end of the last test. Before the first test, it is the time when this node first saw the job's
+    ``boot-test`` schedule.
+    """
     at: float = 0.0
     """When the last test ended, in Unix seconds; 0 if no test has run yet."""
     ok: bool = False
     text: str = ""
-    """The sign that the VM has booted, or the reason why the test has failed."""
+    """A text that says how the successful boot was detected, or why the test failed."""
 
 
 def due(found: Iterable[Job], results: Mapping[str, Result], now: float) -> Job | None:
@@ -81,7 +85,7 @@ class BootTests:
     """Runs the boot tests of the replicas on this node."""
 
     tell: Callable[[notifications.Event], Awaitable[None]] | None = None
-    """The callback that notifies about a replica that does not boot. Not called for repeated failures."""
+    """The callback that reports a failed boot test. It is not called if the previous test failed too."""
 
     def __init__(
         self,
@@ -135,7 +139,7 @@ class BootTests:
                     self._test_quietly(wanted.id), name=f"boot test {wanted.id}"
                 )
                 return
-            here.remove(wanted)  # it must not hold up the other jobs' tests
+            here.remove(wanted)  # a test that can't run now must not hold up the other jobs' tests
 
     async def _can_test(self, job: str) -> bool:
         try:

@@ -37,9 +37,10 @@ async def clone(
     who: str,
     log: TaskLog,
 ) -> None:
-    """Make guest ``newid`` from a restore point, and leave it off. An empty ``id`` means the newest one.
+    """Create the guest ``newid`` from the restore point ``id``, without starting it.
 
-    Raises ``KvorumError`` after removing everything that was made.
+    An empty ``id`` selects the newest restore point. On failure, removes everything that it has created and
+    raises ``KvorumError``.
     """
     manager.check_quorum()
     manager.check_unused(newid)
@@ -79,7 +80,11 @@ async def clone(
 def cloned(
     config: GuestConfig, newid: int, disks: Collection[str], file: str, name: str = ""
 ) -> tuple[GuestConfig, list[str]]:
-    """Returns the new guest's configuration without disks, and a warning for each missing disk. Pure."""
+    """Returns the configuration for the new guest, still without disks, and a list of warnings. Pure.
+
+    ``disks`` contains the keys of the disks in the restore point. If a disk of the original guest is missing
+    from ``disks``, a warning names it.
+    """
     name = name or f"Test-of-{config.settings.get('name', config.vmid)}"[:63]
     new, lines = plan.clone_of(config, CloneOptions(config.vmid, newid, name=name), file), []
     gone = {key for key, value in new.settings.items() if _LEFT_OUT.fullmatch(key) or is_outside(key, value)}

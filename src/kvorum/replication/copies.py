@@ -1,4 +1,7 @@
-"""Lets a migration to a job's target use the replica there. The disks left behind become the new replica."""
+"""Lets a migration reuse the guest's replica on the destination node, so that only changes are sent.
+
+After the migration, the disks that the guest has left on its old node become the new replica.
+"""
 
 from __future__ import annotations
 
@@ -23,18 +26,25 @@ from kvorum.storage import Storages
 
 RUNS = 3
 FEW_BYTES = 16 * MIB
-"""The amount of changed data below which another replication run would not help."""
+"""The amount of unsent changes that is small enough to start a migration.
+
+While the guest has written more than this since the last run, the job runs again, up to ``RUNS`` times in
+total.
+"""
 MOST_BYTES = 64 * MIB
 """The maximum amount of changed data that may be left to send while the guest is paused."""
 MEMORY_MIB_S = 100
-"""The assumed speed of a migration's memory transfer, for estimating how much the guest writes meanwhile."""
+"""The assumed speed at which a migration copies memory, in MiB/s.
+
+It is used to estimate how much the guest will write to its disks during the migration.
+"""
 
 Run = Callable[[str, Callable[[str], None]], Awaitable[None]]
-"""A function that runs the job with the given id to its end, and passes each log line to a callback."""
+"""A function that runs a job, given its id, and waits for the end. It passes each log line to a callback."""
 
 
 class ReplicaCopies(Copies):
-    """Provides the replicas of this node's guests to their migrations."""
+    """Lets migrations from this node reuse a guest's replica instead of copying whole disks."""
 
     def __init__(
         self,

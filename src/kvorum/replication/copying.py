@@ -1,7 +1,7 @@
 """Copies ranges of disks from one NBD server to another.
 
-The copy is pipelined: data is read ahead, and several writes are in flight, so one server works while a
-thread waits for the other. This keeps the copy nearly as fast on a node whose processors are busy.
+The copy is pipelined: each thread reads ahead and has several writes in flight. So one server can work while
+the thread waits for the other server. As a result, busy processors hardly slow the copy down.
 """
 
 from __future__ import annotations
@@ -46,12 +46,14 @@ async def copy(
     pace: Pace,
     synced: Collection[str] = (),
 ) -> int:
-    """Copy ranges of disks to the NBD exports with the same keys. Returns the number of bytes sent.
+    """Copy ranges of disks to the NBD server at the socket ``target``. Returns the number of bytes sent.
 
-    Flushes each disk, except those in ``synced``, which the target flushes itself.
+    Each disk is written to the export that is named after the disk's key, such as ``scsi0``, and is then
+    flushed. The disks in ``synced`` are not flushed, because the target node flushes them itself.
     """
     shares = [(disk, share) for key, disk in disks.items() for share in shared_out(extents[key], THREADS)]
-    # A copy can take hours. In the event loop's few threads, it would keep all other operations waiting.
+    # A copy can take hours, so it gets its own threads. If it occupied the event loop's small thread pool,
+    # all other operations would have to wait.
     threads, loop = ThreadPoolExecutor(MOST_THREADS, "replication"), asyncio.get_running_loop()
     copies = (
         partial(_copy, disk, target, share, pace, flush=disk.key not in synced) for disk, share in shares

@@ -1,8 +1,9 @@
-"""Finds the nodes that can run a guest from a replica, and defines the record of such a failover.
+"""Finds the nodes that can run a guest from a replica, and defines the record of a failover.
 
-Each node publishes the newest restore points of its replicas; the store keeps them in memory. When a node is
-lost, one store transaction moves the guest to a node with a replica, and adds a ``Failover`` record. That
-node then switches the guest to the replica's disks (``failover_disks``) before it starts the guest.
+Each node publishes the newest restore point of each of its replicas. The store keeps this data in memory.
+When a node is lost, one store transaction moves the guest to a node with a replica, and adds a ``Failover``
+record. The guest's new node then switches the guest to the replica's disks (``failover_disks``) before
+starting it.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ KEY = "replicas"
 TTL_S = 30.0
 FOLDER = "ha/failover"
 LOCK = "rollback"
-"""The lock that the guest has until it is switched to the replica's disks."""
+"""The lock that a failover sets on the guest. It stays until the guest uses the replica's disks."""
 
 
 class Copy(msgspec.Struct, frozen=True, kw_only=True):
@@ -38,11 +39,11 @@ class Copy(msgspec.Struct, frozen=True, kw_only=True):
     job: str
     vmid: int
     guest: str
-    """Distinguishes the guest from others that had the same id."""
+    """A hash that distinguishes the guest from earlier guests with the same id (see ``identity``)."""
     at: float
     """The time of the restore point, in Unix seconds by the clock of the guest's node."""
     disks: Mapping[str, str]
-    """Maps each disk's key to the id of the source's volume from which it was copied."""
+    """Maps each disk's key to the id of the original volume on the source node."""
     uuid: str = ""
     """The guest's SMBIOS UUID."""
 
@@ -62,11 +63,11 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
     settled: bool = False
     """Whether the guest has been switched to the replica's disks."""
     lock: str = ""
-    """The guest's lock when its node was lost."""
+    """The lock that the guest's configuration had when its node was lost, or an empty string."""
     guest: str = ""
-    """Distinguishes the guest from others that had the same id."""
+    """A hash that distinguishes the guest from earlier guests with the same id (see ``identity``)."""
     volumes: Mapping[str, str] = {}
-    """Maps the key of each of the guest's local disks to its volume id on the lost node."""
+    """The guest's local disks on the lost node, as a mapping from disk key to volume id."""
     uuid: str = ""
     """The guest's SMBIOS UUID."""
 
@@ -76,7 +77,7 @@ class Needs(NamedTuple):
 
     guest: str
     disks: Mapping[str, str]
-    """Maps the key of each of the guest's local disks to its volume id."""
+    """The guest's local disks, as a mapping from disk key to volume id."""
     uuid: str = ""
     """The guest's SMBIOS UUID."""
 
@@ -100,10 +101,11 @@ def uuid_of(config: GuestConfig) -> str:
 
 
 def gone_back(store: Store, config: GuestConfig) -> dict[str, str]:
-    """Returns the setting that tells a guest that its disks were rolled back: a new ``vmgenid``.
+    """Returns a new ``vmgenid`` setting, which tells the guest that its disks were rolled back.
 
-    The result is empty for a guest without ``vmgenid``. It is also empty while any node runs an older
-    version, which would mistake the guest for a different one and remove its replica.
+    The result is empty for a guest without ``vmgenid``. It is also empty while any node lacks the feature
+    ``GENERATIONS``. A node without this feature would mistake the guest for a different one, and remove its
+    replica.
     """
     if len(config.text("vmgenid")) <= 1 or not node_versions(store).all_have(GENERATIONS):
         return {}
@@ -123,7 +125,7 @@ def shared_in(store: Store) -> frozenset[str]:
 
 
 def local_disks(config: GuestConfig, shared: Collection[str]) -> dict[str, Disk]:
-    """Returns the disks that only the guest's own node has, without CDs and cloud-init drives.
+    """Returns the guest's disks on local storages, except for CDs and cloud-init drives.
 
     ``shared`` contains the storages that all nodes share.
     """
@@ -143,10 +145,10 @@ def needs(config: GuestConfig, shared: Collection[str]) -> Needs | None:
 
 
 def newest(needs: Needs, vmid: int, copies: Iterable[Copy]) -> Copy | None:
-    """Returns the newest of these restore points that has all of the guest's current disks.
+    """Returns the newest restore point in ``copies`` that contains all of the guest's current local disks.
 
-    A disk counts only if it was copied from the volume that the guest uses now. So a replica from before an
-    earlier failover does not count until the guest's new node has updated it.
+    A disk counts only if it was copied from the volume that the guest uses now. A failover gives the guest
+    different volumes, so its other replicas don't count until they have been updated from the new node.
     """
     complete = [
         copy
@@ -175,9 +177,10 @@ def copy_of(replica: Replica) -> Copy | None:
 
 
 def encode(copies: Iterable[Copy]) -> bytes:
-    """Returns a node's newest restore points in the form in which they are published.
+    """Serialize and compress a node's newest restore points, so that the node can publish them in the store.
 
-    Thousands of entries fit into a published value. If there are more, the oldest are left out.
+    The size of a published value is limited, but is enough for thousands of entries. If the entries don't
+    fit, the oldest ones are left out.
     """
     told = sorted(copies, key=lambda copy: -copy.at)
     while len(data := zlib.compress(msgspec.msgpack.encode(told))) > VALUE_BYTES:

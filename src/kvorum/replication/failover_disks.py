@@ -34,12 +34,12 @@ log = logging.getLogger(__name__)
 
 TELL_S = 10.0
 LEAST_PAUSE_S = 1.0
-"""The minimum time between two publications of the replicas, because each causes work on all nodes."""
+"""The minimum time between two publications of this node's replicas. Each causes work on all nodes."""
 RETRY_S = 5.0
 
 
 class Failovers:
-    """Completes the failovers of guests to their replicas on this node."""
+    """Completes failovers to this node, by making each guest use the volumes of its replica."""
 
     def __init__(
         self, manager: GuestManager, storages: Storages, unfinished: Unfinished, receiver: Receiver
@@ -125,10 +125,10 @@ class Failovers:
                 await self._remove_replica(record, said)
 
     async def _finish(self, record: Failover) -> bool:
-        """Remove the replica if ``settle`` could not remove it. Return ``False`` if this needs a retry."""
+        """Remove a replica that ``settle`` has left behind. Returns ``False`` if this must be retried."""
         replicas, job = self._receiver.replicas, jobs(self._store).get(record.job)
         if record.target != self._store.node or (job is not None and job.target == record.target):
-            return True  # the runner removes it when it reverses the job
+            return True  # the runner removes the replica when it reverses the job's direction
         if await replicas.current(record.job) is None:
             return True
         if replicas.is_held(record.job):
@@ -178,7 +178,9 @@ class Failovers:
         after = after.edit(failover.gone_back(self._store, after))
         for line in lines:
             said.warn(line)
-        if "tpmstate0" not in point.disks:  # a TPM's state may be copied to a new volume without snapshots
+        # A guest with a TPM doesn't get the earlier restore points as snapshots, because the TPM's state
+        # may be copied to a new volume that lacks them.
+        if "tpmstate0" not in point.disks:
             after = with_earlier_points(after, replica, point, local)
         for volume in point.disks.values():
             await replicas.put_back(replica, volume, point)
@@ -192,7 +194,10 @@ class Failovers:
         said.line(f"VM {vmid} uses the disks of its replica, as they were at {moment}")
 
     async def _commit(self, record: Failover, point: Point, file: File, after: GuestConfig) -> None:
-        """Write the configuration with the replica's disks, and reverse the direction of the job."""
+        """Write the guest's new configuration, with the replica's disks, to the store.
+
+        The same transaction marks the failover as settled and reverses the job's direction.
+        """
         store, path = self._store, failover.path(record.vmid)
         guest = failover.identity(after)
         settled = msgspec.structs.replace(record, settled=True, at=point.at, guest=guest)
@@ -226,7 +231,7 @@ class Failovers:
 def with_earlier_points(
     config: GuestConfig, replica: Replica, newest: Point, local: Callable[[Disk], bool]
 ) -> GuestConfig:
-    """Returns the configuration with the replica's earlier restore points as the guest's snapshots. Pure."""
+    """Returns the configuration with a snapshot entry for each restore point except ``newest``. Pure."""
     for point in replica.points:
         if point is newest:
             continue

@@ -1,4 +1,8 @@
-"""Reads and edits replication.cfg, with jobs in Proxmox VE's format: ``local: GUEST-NUMBER`` and options."""
+"""Reads and edits replication.cfg, which defines the replication jobs in Proxmox VE's format.
+
+Each job is a section with a header such as ``local: 100-0`` (the guest's id and a job number), followed by
+its options.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,11 @@ _OFF = ("0", "no", "off", "false")
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """One job. ``event`` is ``None`` if its schedule can't be read. The job then does not run."""
+    """A replication job, as configured in replication.cfg.
+
+    ``event`` is the job's schedule. If the schedule is invalid, ``event`` is ``None`` and the job does not
+    run.
+    """
 
     id: str
     vmid: int
@@ -30,15 +38,15 @@ class Job:
     event: CalendarEvent | None
     disabled: bool = False
     removing: bool = False
-    """Whether the job is marked for removal. The target then removes the replica, and finally the job."""
+    """Whether the job is marked for removal. Its target removes the replica first, and then the job."""
     keeps_replica: bool = False
-    """Whether the removal leaves the replica at the target (``remove_job local``)."""
+    """Whether the job is marked for removal, but its replica stays on the target (``remove_job local``)."""
     rate_bytes_s: float = 0.0
     """The speed limit; 0 means no limit."""
     points: int = 1
     """The number of restore points that the target keeps."""
     boot_test: CalendarEvent | None = None
-    """When the target tests whether the newest restore point boots, or ``None`` for never."""
+    """The schedule on which the target tests whether the replica boots, or ``None`` for no tests."""
 
 
 def jobs(store: Store) -> Mapping[str, Job]:

@@ -1,8 +1,11 @@
 """Keeps the disks that a VM left on this node in a failover, and reuses them as the VM's replica.
 
-Each disk gets a snapshot and becomes a volume of the replica. So only the differences are sent, and the last
-state can be read until an administrator removes it. If a disk's format has no snapshots, the disk is not
-changed, and the replica gets a copy of it.
+When a failed node comes back, it still has the VM's old disks. Their content is called the VM's "last state",
+and may include data that was never replicated.
+
+Each old disk gets a snapshot and then becomes a volume of the new replica, so replication sends only the
+differences. The snapshot preserves the last state until an administrator removes it. If a disk's format does
+not support snapshots, the disk stays unchanged, and the replica gets a copy of it.
 """
 
 from __future__ import annotations
@@ -31,11 +34,17 @@ from kvorum.replication.target import Receiver, Request
 from kvorum.storage import NotADiskImage, NoVolume, StorageError, Storages, convert, make_last
 
 PATIENCE_S = 60.0
-"""How long a run waits for a disk to be copied. It is shorter than the timeout of the run's API call."""
+"""How long a replication run waits while the old disks are turned into a replica.
+
+The run waits inside an API call, so this time must be shorter than the call's timeout.
+"""
 
 
 class LastState(msgspec.Struct, frozen=True, kw_only=True):
-    """The record of a VM's disks that are kept from before this node failed. Fields may only be added."""
+    """The record of a VM's last state: the snapshots of its disks as they were when this node failed.
+
+    It is stored on disk, so fields may only be added.
+    """
 
     vmid: int
     job: str
@@ -45,7 +54,7 @@ class LastState(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LastStates(Keeper):
-    """Manages the disks that VMs left on this node when it failed and they were started from replicas."""
+    """Manages the disks that VMs have left on this node when they failed over to other nodes."""
 
     def __init__(self, manager: GuestManager, storages: Storages, receiver: Receiver, folder: Path) -> None:
         self._manager, self._storages, self._receiver, self._folder = manager, storages, receiver, folder
@@ -53,9 +62,10 @@ class LastStates(Keeper):
         """The tasks that are turning old disks into replicas, by job id."""
 
     async def begin(self, request: Request) -> None:
-        """Use this node's old disks of a VM for its new replica.
+        """Turn a VM's old disks into its new replica, if the VM has failed over from this node.
 
-        Raises ``KvorumError``, and can be repeated.
+        This is called before each run. It does nothing if the replica exists already. Raises ``KvorumError``,
+        and can be repeated.
         """
         job = request.job
         if job not in self._under_way:
@@ -79,9 +89,13 @@ class LastStates(Keeper):
         await work
 
     async def _use(self, record: Failover, request: Request) -> None:
-        """Turn the disks, or copies of them, into the volumes of a new replica, and keep their content."""
+        """Create a replica from the VM's old disks, without losing their content.
+
+        A disk that supports snapshots gets a snapshot and becomes a volume of the replica. Any other disk is
+        copied.
+        """
         replicas, job = self._receiver.replicas, request.job
-        await replicas.remove(job)  # an earlier attempt may have left something
+        await replicas.remove(job)  # an earlier attempt may have left an incomplete replica
         replica = Replica(
             job=job, vmid=record.vmid, guest=request.guest, uuid=request.uuid, source=request.source
         )
@@ -104,7 +118,8 @@ class LastStates(Keeper):
     ) -> list[tuple[str, VolumeId, VolumeId]]:
         """Returns the VM's old disks that still exist on this node and have the size given in ``sizes``.
 
-        Each entry is the disk's key, its original name, and its name as a replica's volume.
+        Each entry has three parts: the disk's key, its original volume id, and the volume id that it gets in
+        the replica.
         """
         found, number = [], record.job.partition("-")[2]
         mark = hashlib.sha256(repr(record).encode()).hexdigest()[:6]
@@ -114,14 +129,14 @@ class LastStates(Keeper):
             try:
                 new = kind.handed_to(old, record.vmid, f"{PREFIX}{number}-{key}-{mark}")
             except StorageError:
-                continue  # it can't be renamed, so it is not used
+                continue  # a volume that can't be renamed is not reused
             present = old if await self._exists(old) else new
             if key in sizes and await self._exists(present) and await kind.size(present) == sizes[key]:
                 found.append((key, old, new))
         return found
 
     async def _keep(self, vmid: int, old: VolumeId, new: VolumeId, snapshot: str) -> None:
-        """Take a snapshot of the volume ``old`` and rename it to ``new``, unless this was already done."""
+        """Take a snapshot of the volume ``old``, then rename the volume to ``new``. Skips completed steps."""
         kind = self._storages.of(old)
         if await self._exists(old):
             if snapshot not in await kind.snapshots(old):
@@ -152,7 +167,7 @@ class LastStates(Keeper):
         return True
 
     def renamed(self, old: str, new: str) -> None:
-        """Record the new name of a volume, if it has a last state. Blocks."""
+        """Update the ``LastState`` records after the volume ``old`` was renamed to ``new``. Blocks."""
         for state in self._read():
             if old in state.volumes.values():
                 volumes = {key: new if name == old else name for key, name in state.volumes.items()}
@@ -161,7 +176,7 @@ class LastStates(Keeper):
     # For administrators
 
     async def found(self) -> list[Leftover]:
-        """Returns the kept disks."""
+        """Returns the volumes that have a last-state snapshot, for the list of ``qm disk leftovers``."""
         return [
             Leftover(
                 kind="last-state", vmid=state.vmid, volume=volume,
@@ -173,7 +188,10 @@ class LastStates(Keeper):
         ]  # fmt: skip
 
     async def remove(self, vmid: int, log: TaskLog) -> None:
-        """Remove the kept disks of a VM. Raises ``KvorumError``, and can be repeated."""
+        """Remove a VM's last-state snapshots. Raises ``KvorumError``, and can be repeated.
+
+        If neither the VM nor its replica uses a volume any more, the whole volume is removed.
+        """
         for state in await asyncio.to_thread(self._read):
             if state.vmid == vmid:
                 async with (
@@ -211,7 +229,11 @@ class LastStates(Keeper):
 
 
 def _snapshot(record: Failover) -> str:
-    """Returns the snapshot's name, which contains the time of the node's last heartbeat."""
+    """Returns the name of the last-state snapshot, such as ``last-state-20300131-235959``.
+
+    The time in the name is the failed node's last heartbeat, in UTC. After a manual takeover, it is the time
+    of the restore point.
+    """
     return LAST_STATE + time.strftime("%Y%m%d-%H%M%S", time.gmtime(record.at + record.lost_s))
 
 

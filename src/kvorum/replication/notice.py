@@ -9,7 +9,10 @@ from kvorum.replication import schedule
 from kvorum.replication.jobs import Job
 
 TOLD_AT = 4
-"""The number of consecutive failures that triggers a notification. Earlier ones are retried within 30 s."""
+"""The number of consecutive failures at which a notification is sent.
+
+The first three failures only cause retries, after 5, 10 and 20 seconds.
+"""
 
 
 def failed(job: Job, state: schedule.Job, node: str) -> Event | None:

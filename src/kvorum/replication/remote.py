@@ -22,10 +22,11 @@ OPEN_S = 20.0
 async def reaching(
     endpoint: Endpoint, folder: Path, job: str, keys: Iterable[str], *, read_only: bool = False
 ) -> AsyncIterator[Path]:
-    """Make another node's disks ``keys`` available on a local Unix socket. Yields the socket's path.
+    """Connect to another node's NBD server, and yield a local Unix socket that gives access to its disks.
 
-    If the other node hangs, only the helper process (qemu-storage-daemon) blocks, not the guest or the
-    daemon. Raises ``GuestError``.
+    ``keys`` selects the disks. A helper process (qemu-storage-daemon) holds the network connection. If the
+    other node hangs, only the helper blocks, and neither the guest nor this daemon is affected. Raises
+    ``GuestError``.
     """
     path, secrets = folder / f"{job}.out", folder / f"{job}.out.tls"
     async with contextlib.AsyncExitStack() as stack:
@@ -55,13 +56,19 @@ class _Connection:
 
 
 class Connections:
-    """The connections to the targets of this node's jobs. Each job uses its own, one run at a time."""
+    """The connections from this node to the targets of its jobs.
+
+    Each job has its own connection, which only one run uses at a time.
+    """
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._open: dict[str, _Connection] = {}
         self._locks: dict[str, asyncio.Lock] = {}
-        """Each job's lock for opening and closing, because successive connections use the same files."""
+        """A lock for each job, held while its connection is opened or closed.
+
+        All connections of a job use the same files, so the old one must be closed before a new one opens.
+        """
 
     def has(self, endpoint: Endpoint, job: str) -> bool:
         """Returns whether the connection of the last run is still open, as far as this node knows."""
@@ -97,7 +104,10 @@ class Connections:
         return self._locks.setdefault(job, asyncio.Lock())
 
     def _stop_ending(self, job: str) -> _Connection | None:
-        """Returns a job's connection, and cancel its delayed close. The caller must hold the job's lock."""
+        """Cancel the delayed closing of a job's connection, and return the connection.
+
+        The caller must hold the job's lock.
+        """
         connection = self._open.get(job)
         if connection is not None and connection.ending is not None:
             connection.ending.cancel()

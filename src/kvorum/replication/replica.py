@@ -1,11 +1,12 @@
 """Defines what a job's target keeps: a volume for each disk, with a snapshot for each restore point. Pure.
 
-The record of a replica is authoritative. A restore point exists if the record names it, and the record is
-written after all snapshots were made. Snapshots and volumes that no restore point needs are removed.
+The target stores a record (``Replica``) for each job, and this record is authoritative. A restore point
+exists only if the record lists it. The record is written after all snapshots of the restore point have been
+taken. Snapshots and volumes that no restore point needs are removed.
 
-An interrupted copy leaves partly written volumes, which need not be rolled back. The next copy writes the
-same ranges again: either the source's dirty bitmap has tracked them since the newest restore point, or,
-without a bitmap, they are found by comparing hashes.
+An interrupted run leaves partly written volumes. They need not be rolled back, because the next run writes
+the same ranges again. The source's dirty bitmap still marks these ranges, since it tracks all writes after
+the newest restore point. If there is no bitmap, the next run finds the ranges by comparing hashes.
 """
 
 from __future__ import annotations
@@ -24,7 +25,10 @@ class Known(Protocol):
 
     @property
     def guest(self) -> str:
-        """A hash that tells the guest from earlier guests with the same id. It changes with ``vmgenid``."""
+        """A hash that distinguishes the guest from earlier guests with the same id.
+
+        It changes when the guest gets a new ``vmgenid``.
+        """
 
     @property
     def uuid(self) -> str:
@@ -32,7 +36,7 @@ class Known(Protocol):
 
 
 def same_guest(one: Known, other: Known) -> bool:
-    """Returns whether both are the same guest, even if its ``vmgenid`` has changed in between."""
+    """Returns whether two records refer to the same guest, even if its ``vmgenid`` has changed."""
     return one.guest == other.guest or (one.uuid != "" and one.uuid == other.uuid)
 
 
@@ -41,13 +45,16 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
 
     id: str
     at: float
-    """When the point was taken, in Unix seconds of the source's clock. Points are not ordered by it."""
+    """The time of the restore point, in Unix seconds by the source's clock.
+
+    The order of restore points comes from ``Replica.points``, not from this time.
+    """
     disks: Mapping[str, str]
     """The volume of each disk, by the disk's key."""
     config: str = ""
-    """The guest's configuration at that moment."""
+    """The guest's configuration at the time of the restore point."""
     sent: int = 0
-    """The bytes that the source has sent for this point: the changes since the previous one."""
+    """The number of bytes that the source sent to bring the replica from the previous point to this one."""
 
     @property
     def snapshot(self) -> str:
@@ -56,19 +63,25 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Replica(msgspec.Struct, frozen=True, kw_only=True):
-    """The record of one job on its target. Later versions must read it, so fields may only be added."""
+    """The record that a job's target keeps about the replica: its volumes and its restore points.
+
+    Later Kvorum versions must be able to read it, so fields may only be added.
+    """
 
     job: str
     vmid: int
     guest: str
-    """A hash that tells the guest from earlier guests with the same id (``failover.identity``)."""
+    """A hash that distinguishes the guest from earlier guests with the same id (``failover.identity``)."""
     uuid: str = ""
     source: str = ""
     """The node from which the last run came."""
     volumes: Mapping[str, tuple[str, int]] = {}
     """Maps each disk's key to its volume id on the target and the volume's size in bytes."""
     made: tuple[str, ...] = ()
-    """The ids of all volumes of this replica. Each is recorded before its creation, so it may not exist."""
+    """The ids of all volumes of this replica.
+
+    An id is recorded before its volume is created, so a listed volume may not exist.
+    """
     points: tuple[Point, ...] = ()
     """The restore points, the oldest first."""
 
@@ -103,7 +116,10 @@ def how(replica: Replica, key: str, *, fresh: bool, incremental: bool) -> Send:
 
 
 def outdated(replica: Replica, sizes: Mapping[str, int]) -> set[str]:
-    """Returns the disks that need a new volume: new ones, and those that are smaller than their volume."""
+    """Returns the keys of the disks that need a new volume on the target.
+
+    A disk needs one if it has no volume yet, or if it has become smaller than its volume.
+    """
     return {
         key for key, size in sizes.items() if key not in replica.volumes or replica.volumes[key][1] > size
     }
@@ -132,23 +148,24 @@ def named(replica: Replica, id: str) -> Point | None:
 
 
 def space(replica: Replica) -> dict[str, int]:
-    """Returns roughly how many bytes the removal of each restore point would free, by the point's id.
+    """Estimate how many bytes the removal of each restore point would free. Returns the sizes by point id.
 
-    Removing a point frees the data that the next run overwrote, so the estimate is the number of bytes that
-    the next run sent. The estimate for the newest point is 0, because it shares all data with the volumes.
+    A restore point takes up space for the data that the following run has overwritten. So its estimate is the
+    number of bytes sent in that run. The estimate for the newest point is 0, because it shares all data with
+    the volumes.
     """
     later = [each.sent for each in replica.points[1:]]
     return {each.id: size for each, size in zip(replica.points, [*later, 0], strict=False)}
 
 
 def surplus(replica: Replica, volume: str, snapshots: Collection[str]) -> list[str]:
-    """Returns the snapshots of a volume that belong to no restore point."""
+    """Returns a volume's ``replica-…`` snapshots that belong to no restore point."""
     named = {point.snapshot for point in replica.points if volume in point.disks.values()}
     return sorted(name for name in snapshots if name.startswith(PREFIX) and name not in named)
 
 
 def unneeded(replica: Replica) -> list[str]:
-    """Returns the volumes that neither a disk of the guest nor a restore point uses."""
+    """Returns the replica's volumes that belong to neither a current disk nor a restore point."""
     used = {volume for point in replica.points for volume in point.disks.values()}
     used |= {volume for volume, _ in replica.volumes.values()}
     return [volume for volume in replica.made if volume not in used]

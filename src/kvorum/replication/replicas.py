@@ -1,4 +1,7 @@
-"""Manages this node's replicas: their volumes, restore points and records. A crash at any time is safe."""
+"""Manages this node's replicas: their volumes, restore points and records.
+
+Every operation leaves the replica in a consistent state, even if the node crashes in the middle of it.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,7 @@ class ReplicationError(KvorumError):
 
 
 class Volumes(ABC):
-    """The operations on storages that replicas need. Names are volume ids."""
+    """The storage operations that replicas need. A volume's name is its volume id."""
 
     @abstractmethod
     async def make(
@@ -41,7 +44,10 @@ class Volumes(ABC):
 
     @abstractmethod
     async def rename(self, volume: str, vmid: int, rest: str, reserve: Callable[[str], None]) -> str:
-        """Rename a volume. Returns its new name, which ends with ``rest``. ``reserve`` is as in ``make``."""
+        """Rename a volume, and return its new name, which ends with ``rest``.
+
+        ``reserve`` is called with the new name before the volume is renamed, and may block.
+        """
 
     @abstractmethod
     async def free(self, volume: str) -> None:
@@ -65,7 +71,10 @@ class Volumes(ABC):
 
 
 class OpenVolumes(ABC):
-    """Volumes that a process has open for writing, so that this process must take their snapshots."""
+    """Takes and deletes snapshots of volumes that another process has open for writing.
+
+    Only the process that has a volume open may change its snapshots, so the operations go through it.
+    """
 
     keys: frozenset[str]
     """The keys of the disks that are open."""
@@ -89,7 +98,10 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Replicas:
-    """Keeps a record for each job. Only one task at a time may change a job's record."""
+    """Manages the replicas on this node, with one record for each job.
+
+    Only one task at a time may change a job's record.
+    """
 
     def __init__(self, volumes: Volumes, folder: Path) -> None:
         self._volumes = volumes
@@ -103,7 +115,7 @@ class Replicas:
         self._expired: dict[str, tuple[Point, ...]] = {}
         """Maps job ids to the expired restore points whose snapshots ``clean_up`` still has to remove."""
         self._held: Counter[tuple[str, str]] = Counter()
-        """The number of readers of each restore point, by job and id."""
+        """Maps (job id, restore point id) to the number of operations that are reading the restore point."""
         self._written: dict[str, Replica] = {}
         """A cache of the records that this object has written, because a run needs its record many times."""
 
@@ -126,14 +138,20 @@ class Replicas:
         return [each for _, each in read_all(self._folder, Replica) if isinstance(each, Replica)]
 
     async def is_ready(self, guest: Replica, disks: Mapping[str, Disk]) -> bool:
-        """Returns whether ``begin`` will leave all volumes unchanged, so that they may stay open."""
+        """Returns whether the replica's volumes already fit ``disks``, so that ``begin`` won't change them.
+
+        If so, the volumes may stay open during ``begin``.
+        """
         found = await self.current(guest.job)
         if found is None or guest.job not in self._tidied or not _is_of(found, guest):
             return False
         return {key: size for key, (_, size) in found.volumes.items()} == _sizes(disks)
 
     async def begin(self, guest: Replica, disks: Mapping[str, Disk]) -> tuple[Replica, set[str]]:
-        """Prepare a job's volumes for writing. ``guest`` is the record of a new replica, without volumes.
+        """Prepare a job's volumes for writing.
+
+        ``guest`` is a record without volumes that identifies the job and its guest. It becomes the replica's
+        record if the guest has no replica yet.
 
         Returns the replica's updated record, and the keys of the disks whose volumes are new and empty.
         Raises ``KvorumError``.
@@ -171,14 +189,15 @@ class Replicas:
             )
         now = msgspec.structs.replace(now, volumes=volumes)
         if now != found:
-            await self._write(now)  # this has to be done before the volumes are written to
+            await self._write(now)  # the record must be on disk before the volumes get any data
         self._begun.add(job)
         return now, fresh
 
     def point(self, job: str, id: str) -> tuple[Replica, Point]:
-        """Returns a job's replica record and its restore point ``id`` (the newest if empty). Blocks.
+        """Returns a job's replica record and the restore point ``id``. Blocks.
 
-        Raises ``ReplicationError`` if there is no such restore point.
+        An empty ``id`` selects the newest restore point. Raises ``ReplicationError`` if the restore point
+        does not exist.
         """
         found = self.read(job)
         point = core.named(found, id) if found is not None else None
@@ -203,11 +222,10 @@ class Replicas:
     async def complete(
         self, job: str, point: Point, keep: int = 1, inside: OpenVolumes | None = None
     ) -> Replica:
-        """Make a restore point of the volumes' present content.
+        """Make a restore point of the volumes' current content, and keep the newest ``keep`` restore points.
 
-        If a process has volumes open for writing, ``inside`` takes the snapshots of these volumes.
-
-        Raises ``KvorumError``.
+        If another process has volumes open for writing, their snapshots are taken through ``inside``. Raises
+        ``KvorumError``.
         """
         now = await self.current(job)
         if now is None or job not in self._begun:
@@ -247,7 +265,10 @@ class Replicas:
         self._tidied.add(job)
 
     def take_in(self, replica: Replica) -> None:
-        """Record existing volumes as those of a new replica. Blocks. Raises ``KvorumError``."""
+        """Write the record of a new replica whose volumes the caller provides.
+
+        Blocks. Raises ``KvorumError``.
+        """
         self._write_blocking(replica)
 
     async def adopt(
@@ -289,7 +310,10 @@ class Replicas:
         await self._volumes.roll_back(volume, point.snapshot)
 
     async def forget_sizes(self, job: str) -> None:
-        """Reset the recorded sizes, because a rollback may shrink volumes. The next run corrects them."""
+        """Set the volume sizes in a job's record to 0, because a rollback may shrink the volumes.
+
+        The next run then enlarges the volumes where necessary, and records their sizes again.
+        """
         now = await self.current(job)
         if now is not None:
             volumes = {key: (volume, 0) for key, (volume, _) in now.volumes.items()}
@@ -301,9 +325,8 @@ class Replicas:
             raise ReplicationError(f"replication job {job}: a restore point is being read; try again later")
         found = await self.current(job)
         if found is not None:
-            await self._write(
-                msgspec.structs.replace(found, points=(), volumes={})
-            )  # no run may start from it
+            # Empty the record first, so that no run can build on a half-removed replica.
+            await self._write(msgspec.structs.replace(found, points=(), volumes={}))
             for volume in found.made:
                 await self._volumes.free(volume)
             self._written.pop(job, None)

@@ -1,4 +1,4 @@
-"""Checks that a job's storages can hold replicas, and that no job outlives its guest."""
+"""Checks that a job's storages can hold replicas, and keeps a job from outliving its guest."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ from kvorum.store import Expect, Store, Write
 
 
 def check_storage(storages: Storages, key: str, storage: str, target: str) -> None:
-    """Raise ``KvorumError`` if a node could not keep the replica of a disk on this storage."""
+    """Raise ``KvorumError`` if the node ``target`` can't keep the replica of a disk on ``storage``.
+
+    The storage must be available on that node, and must support snapshots.
+    """
     entry = storages.config().get(storage)
     if not entry.available_on(target):
         raise ReplicationError(
@@ -26,7 +29,7 @@ def check_storage(storages: Storages, key: str, storage: str, target: str) -> No
 
 
 class Requirements(GuestReplication):
-    """Checks changes of guests against their replication jobs."""
+    """Refuses changes to a guest that would break its replication jobs."""
 
     def __init__(self, store: Store, storages: Storages) -> None:
         self._store = store

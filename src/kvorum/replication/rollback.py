@@ -1,8 +1,10 @@
 """Rolls a stopped guest back to a restore point on its replication target.
 
-Only blocks that differ are fetched. Before that, a replication run saves the current disks as a new restore
-point. The guest keeps its configuration and snapshots. While its disks are only partly restored, the guest is
-locked (``rollback``), and the same command can be repeated.
+First, a replication run saves the current disks as a new restore point. Then the blocks that differ from the
+chosen restore point are fetched from the target. The guest keeps its configuration and snapshots.
+
+The guest has the lock ``rollback`` while its disks are only partly restored. If the rollback is interrupted,
+the user can run the same command again.
 """
 
 from __future__ import annotations
@@ -41,10 +43,17 @@ class Rollback:
         self._storages = storages
         self._sender = sender
         self._folder = folder
-        """The folder with a marker file for each guest whose rollback has not saved the old disks yet."""
+        """The folder for marker files, which are named after the guests' ids.
+
+        A marker exists from the start of a rollback until the guest's current disks are saved as a restore
+        point.
+        """
 
     def check(self, vmid: int) -> GuestConfig:
-        """Raise ``KvorumError`` if the guest can't be rolled back now. Changes nothing."""
+        """Check that the guest can be rolled back now, and return its configuration.
+
+        Raises ``KvorumError`` if it can't. Changes nothing.
+        """
         self._manager.check_quorum()
         config = self._manager.registry.config(vmid)
         if config.template:
@@ -69,7 +78,9 @@ class Rollback:
                 await registry.edit(vmid, {"lock": LOCK}, who=who)
             begun = not await asyncio.to_thread((self._folder / str(vmid)).exists)
         try:
-            if begun:  # an earlier attempt has saved the disks, and the lock has held up all runs since
+            # If an earlier attempt has saved the disks, they are in the newest restore point, because the
+            # guest's lock has blocked all runs since then.
+            if begun:
                 saved = await self._sender.newest(job)
             else:
                 log.line("saving the present disks as a restore point")
@@ -97,7 +108,8 @@ class Rollback:
                 ) from error
             raise
         log.line(f"the disks of VM {vmid} are rolled back to restore point {id}")
-        try:  # so that a failover uses the restored disks
+        # Replicate at once, so that a failover would use the restored disks.
+        try:
             await self._sender.run(job, log, beside=saved)
         except KvorumError as error:
             log.warn(
@@ -105,7 +117,11 @@ class Rollback:
             )
 
     async def _note(self, vmid: int, *, unsaved: bool) -> None:
-        """Record whether a guest's disks still have to be saved. Raises ``ReplicationError``."""
+        """Create a guest's marker file if ``unsaved`` is true, or else remove it.
+
+        The marker means that the guest's current disks have not been saved as a restore point yet. Raises
+        ``ReplicationError``.
+        """
         path = self._folder / str(vmid)
         try:
             if unsaved:
@@ -133,7 +149,10 @@ class Rollback:
     async def _own(
         self, config: GuestConfig, wanted: Collection[str], log: TaskLog
     ) -> AsyncIterator[Mapping[str, PointDisk]]:
-        """Open the guest's replicated disks whose keys are in ``wanted`` for writing. Yields them by key."""
+        """Open the guest's own disks for writing, and yield them by key.
+
+        Opens only disks that are replicated and are listed in ``wanted``.
+        """
         disks, nodes = replicated(config, self._storages), {}
         for key in sorted(disks.keys() ^ wanted):
             which = "the VM" if key in wanted else "the restore point"
@@ -151,7 +170,10 @@ class Rollback:
                 yield {key: PointDisk(key, path) for key in nodes}
 
     async def _wanted(self, job: Job, ours: PointDisk, theirs: PointDisk) -> list[Extent]:
-        """Returns the ranges of a disk to fetch. Raises ``ReplicationError`` if the disk is too small."""
+        """Returns the ranges in which the guest's disk differs from the restore point.
+
+        Raises ``ReplicationError`` if the disk is now smaller than it was in the restore point.
+        """
         present, then = await asyncio.to_thread(lambda: (size_of(ours), size_of(theirs)))
         if present < then:
             raise ReplicationError(

@@ -70,7 +70,10 @@ class Runner:
     """Runs the replication jobs of this node."""
 
     arrived: Callable[[Job], Awaitable[None]] | None = None
-    """Called instead of removing the replica when a guest has moved to its job's target."""
+    """The callback that cleans up after a guest has moved to this node, which was its job's target.
+
+    Without this callback, the runner just removes the replica.
+    """
     tell: Callable[[notifications.Event], Awaitable[None]] | None = None
     """The callback that sends the notification about a job that keeps failing."""
 
@@ -84,7 +87,7 @@ class Runner:
         self._runs: dict[str, asyncio.Task[Ended]] = {}
         self._woken = asyncio.Event()
         self._next: dict[str, asyncio.Future[_Run | None]] = {}
-        """Maps job ids to futures that yield the job's next run, or ``None`` if the job is removed first."""
+        """Maps each job id to a future for its next run. A future yields ``None`` if its job is removed."""
         self._present = frozenset[str]()
         """The nodes that were reachable at the last call of ``_look_for_targets``."""
         self._known = set[str]()
@@ -100,7 +103,8 @@ class Runner:
             "duration": round(job.duration, 3),
         }  # fmt: skip
         row |= {"error": job.error} if job.error else {}
-        due = job.last_try if job.running else job.due  # so that a run that hangs becomes overdue
+        # A running job reports its start as the next run, so that a hanging run shows up as overdue.
+        due = job.last_try if job.running else job.due
         row |= {"next_sync": int(due)} if due is not None else {}
         return row | ({"pid": os.getpid()} if job.running else {})
 
@@ -109,7 +113,10 @@ class Runner:
         return self._logs[id].lines if id in self._logs else []
 
     def run_now(self, id: str) -> None:
-        """Start a job as soon as possible. Raises ``KvorumError`` unless it is enabled on this node."""
+        """Start a job as soon as possible.
+
+        Raises ``KvorumError`` if the job is disabled, or if its guest is on another node.
+        """
         before = self._runs.get(id)
         self._configure()
         if id not in self._state.jobs or self._state.jobs[id].removed:
@@ -118,10 +125,10 @@ class Runner:
             self._take(Asked(id))
 
     async def run(self, id: str, say: Callable[[str], None]) -> None:
-        """Make a restore point of the guest's present disks, and pass the job's log to ``say``.
+        """Make a restore point of the guest's disks as they are now, and pass the job's log to ``say``.
 
-        If a run is already under way, its data is too old, so this call waits for the following run. Raises
-        ``KvorumError``.
+        A run that is already in progress copies an earlier state of the disks. In that case, this call waits
+        for the following run. Raises ``KvorumError``.
         """
         following = self._next.setdefault(id, asyncio.get_running_loop().create_future())
         self.run_now(id)
@@ -140,7 +147,7 @@ class Runner:
             while True:
                 self._woken.clear()
                 try:
-                    # Without quorum, another node may have the guests by now.
+                    # Do nothing without quorum, because other nodes may have taken over the guests.
                     if self._store.membership.quorate:
                         await self._settle()
                         self._configure()
@@ -173,7 +180,7 @@ class Runner:
         return here and not pending(self._store, job.vmid)
 
     def _configure(self) -> None:
-        """Apply the configured jobs."""
+        """Tell the scheduler which of the configured jobs have to run on this node."""
         wanted = {
             id: job.event for id, job in jobs(self._store).items()
             if job.event and not (job.disabled or job.removing) and job.target != self._store.node
@@ -182,9 +189,9 @@ class Runner:
         self._take(Configured(wanted))
 
     def _look_for_targets(self) -> None:
-        """Repeat failed jobs whose targets have returned.
+        """Retry failed jobs at once if their target node has come back.
 
-        A target has returned once it is online in the cluster and its daemons publish their node record
+        A node counts as back when it is online in the cluster and its daemons publish their node record
         again.
         """
         online = set(self._store.membership.online)
@@ -233,7 +240,10 @@ class Runner:
         return ended
 
     async def _send(self, job: Job, said: JobLog) -> Sent:
-        """Run a job, but stop if its target leaves the cluster: the connection would take minutes to fail."""
+        """Run a job, and cancel the run if its target goes offline.
+
+        Without the cancellation, the run would hang for minutes until its connection fails.
+        """
 
         async def until_left() -> None:
             was_online = False
@@ -281,7 +291,7 @@ class Runner:
             settings = {"source": node}
             if job.target == node:
                 if not job.source:
-                    return  # the former node is unknown
+                    return  # the job can't be reversed, because the guest's former node is unknown
                 settings["target"] = job.source
                 await (self.arrived(job) if self.arrived is not None else self._receiver.remove(id))
             await self._edit(lambda text: changed(text, id, settings))

@@ -1,12 +1,12 @@
 """Decides when replication jobs run.
 
-This is pure: ``step(state, event)`` returns the next state and the jobs to start. A job never runs twice at
-the same time. A job that becomes due during its own run starts again when that run has ended. If more jobs
-are due than may run at once, the one that has waited longest is first.
+This module is pure: ``step(state, event, now)`` returns the next state and the jobs to start. A job never
+runs twice at the same time. A job that becomes due during its own run starts again when that run has ended.
+At most ``MOST_AT_ONCE`` jobs run at once, and the job that has waited longest starts first.
 
-If another operation is using the guest, the job waits 5 s. A failed job is repeated after 5 s, and the pause
+If another operation is using the guest, the job waits 5 s. A failed job is retried after 5 s, and the pause
 doubles after each failure, up to five minutes. When the job's target comes back online, a failed job is
-repeated at once, and the pauses start at 5 s again.
+retried at once, and the pauses start at 5 s again.
 """
 
 from __future__ import annotations
@@ -23,7 +23,10 @@ FIRST_RETRY_S = 5.0
 LONGEST_RETRY_S = 300.0
 MOST_AT_ONCE = 4
 AFTER_REQUEST_S = 1.0
-"""The pause between a requested run and the next scheduled one, so that a migration can lock the guest."""
+"""The minimum pause between a requested run and the next scheduled run.
+
+A migration requests a run, and needs this pause to lock the guest before the job starts again.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,27 +75,33 @@ class Tick:
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """A request to run a job at once, or after its present run."""
+    """A request to run a job at once. If the job is running, it runs again afterwards."""
 
     id: str
 
 
 @dataclass(frozen=True, slots=True)
 class TargetBack:
-    """An event that reports that the target of these jobs is online again."""
+    """The event for a target node that is online again. ``ids`` lists the jobs that replicate to it."""
 
     ids: Collection[str]
 
 
 @dataclass(frozen=True, slots=True)
 class Ended:
-    """A run has ended, either with a restore point made at the time ``sync``, or with an ``error``."""
+    """The event for the end of a run.
+
+    After a successful run, ``sync`` is the time of the new restore point. Otherwise ``error`` is set.
+    """
 
     id: str
     sync: float = 0.0
     error: str = ""
     busy: bool = False
-    """Whether the run could not start because another operation was using the guest. Not a failure."""
+    """Whether the run could not start because another operation was using the guest.
+
+    This does not count as a failure.
+    """
 
 
 Event = Configured | Tick | Asked | TargetBack | Ended
@@ -111,7 +120,7 @@ def step(state: State, event: Event, now: float) -> tuple[State, tuple[str, ...]
         ended = jobs.pop(event.id)
         if not ended.removed:
             jobs[event.id] = _ended(ended, event, now)
-    # A clock that was set back must not make a job wait until the former time.
+    # If the clock was set back, due times lie too far in the future. Move them to the next scheduled run.
     for id, job in jobs.items():
         if job.due is not None and not job.running and job.due > now:
             latest = max(_following(job.event, now) or job.due, _retry(job), now + AFTER_REQUEST_S)
@@ -133,7 +142,7 @@ def _configured(jobs: Mapping[str, Job], wanted: Mapping[str, CalendarEvent], no
             found[id] = replace(job, removed=id not in wanted)
     for id, event in wanted.items():
         if id not in found:
-            found[id] = Job(event, now)  # its first restore point is missing, so it is due now
+            found[id] = Job(event, now)  # a new job is due at once, to get its first restore point
         elif (job := found[id]).event != event:
             found[id] = replace(job, event=event, due=job.due if job.asked else _following(event, now))
     return found
@@ -170,6 +179,7 @@ def _following(event: CalendarEvent, now: float) -> float | None:
     return _after_second(event, int(now))
 
 
-@functools.lru_cache(maxsize=32)  # each step asks for each job, and many jobs have the same schedule
+# Cached, because every step needs the next run of every job, and many jobs have the same schedule.
+@functools.lru_cache(maxsize=32)
 def _after_second(event: CalendarEvent, second: int) -> float | None:
     return next_run(event, second)

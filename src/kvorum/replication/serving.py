@@ -19,21 +19,21 @@ from kvorum.replication.replicas import OpenVolumes
 
 SNAPSHOT_S = 110.0
 RECEIVE_BYTES = 4 << 20
-"""The size of the buffer for received data, so that the source needn't wait while this node is busy."""
+"""The size of the socket's receive buffer. A large buffer lets the source send while this node is busy."""
 _RCVBUFFORCE = 33
 """``SO_RCVBUFFORCE``, which Python does not define. It lets root exceed the system's buffer limit."""
 
 Nodes = Mapping[str, Mapping[str, object]]
-"""The served disks: a block node for each disk's key."""
+"""The disks to serve. Maps each disk's key to the options of its QEMU block node."""
 
 
 class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
-    """The address at which the volumes are served, each under its disk's key."""
+    """The address of an NBD server for a replica's volumes. Each export is named after its disk's key."""
 
     address: str
     port: int
     key: str
-    """The secret for TLS. Empty if the cluster's transport type for replication is ``insecure``."""
+    """The pre-shared key for TLS. Empty if the cluster's transport type for replication is ``insecure``."""
     disks: tuple[str, ...] = ()
     synced: tuple[str, ...] = ()
     """The keys of the disks that the source need not flush, because the target's snapshot syncs them."""
@@ -87,7 +87,7 @@ class Served(OpenVolumes):
 
 
 async def serve_here(stack: contextlib.AsyncExitStack, path: Path, nodes: Nodes) -> None:
-    """Serve disks to this daemon, at a Unix socket, until the stack is closed."""
+    """Serve disks by NBD on a local Unix socket, for this process to read, until ``stack`` is closed."""
     server = stack.enter_context(storage_daemon.listening(path))
     await stack.enter_async_context(storage_daemon.serving(server, nodes))
 
@@ -101,9 +101,9 @@ async def serve(
     control: Path | None = None,
     synced: Collection[str] = (),
 ) -> Endpoint:
-    """Serve disks to another node until the stack is closed.
+    """Serve disks by NBD to another node, until ``stack`` is closed.
 
-    ``tls`` is a directory for the key, or ``None`` for a connection without TLS.
+    ``tls`` is the directory in which the TLS key is stored, or ``None`` for a connection without TLS.
     """
     server = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET)
     stack.enter_context(server)

@@ -33,7 +33,7 @@ from kvorum.replication.target import BLOCK_BYTES, DIGEST_BYTES, Ready, Request,
 from kvorum.storage import Storages
 
 COMPARED_BYTES = 256 << 20
-"""How many bytes of a disk one request for the target's block digests covers."""
+"""The size of the disk range whose block digests are fetched from the target in one request."""
 CALL_S = 120.0
 BROKEN_S = 10.0
 """If a reused connection fails within this time, it counts as stale, and a new connection is tried."""
@@ -71,10 +71,13 @@ class Sender:
         await self._connections.close()
 
     async def run(self, job: Job, log: TaskLog, *, beside: str = "") -> Sent:
-        """Make a restore point on the job's target. Raises ``KvorumError``; the guest keeps running.
+        """Copy the guest's disks to the job's target, and make a restore point there.
 
-        The restore point with the id ``beside`` is kept even if it would expire. Only rollbacks pass
-        ``beside``. A run without it raises ``GuestLocked`` while the guest is locked for a rollback.
+        A rollback passes the id of a restore point as ``beside``, to keep that point from expiring in this
+        run. While the guest is locked for a rollback, only runs with ``beside`` are allowed, and all others
+        raise ``GuestLocked``.
+
+        Raises ``KvorumError`` if the run fails. A failure does not stop the guest.
         """
         config = self._manager.registry.config(job.vmid)
         disks = replicated(config, self._storages)
@@ -109,7 +112,7 @@ class Sender:
                 complete = self.call(
                     job, "complete", point=point.id, at=point.at, config=text, sent=total, beside=beside
                 )
-                # Meanwhile, the guest's disks are released.
+                # The target completes the restore point while this node releases the guest's disks.
                 completing = asyncio.create_task(complete, name=f"restore point {point.id}")
                 left.callback(completing.cancel)
             await completing
@@ -143,7 +146,10 @@ class Sender:
         return await self.differences(job, disk, size)
 
     async def differences(self, job: Job, disk: PointDisk, size: int) -> list[Extent]:
-        """Returns the blocks of a disk that differ from what the target serves. Raises ``KvorumError``."""
+        """Returns the ranges in which a local disk differs from its copy on the target.
+
+        Raises ``KvorumError``.
+        """
         found: list[Extent] = []
         for offset in range(0, size, COMPARED_BYTES):
             length = min(COMPARED_BYTES, size - offset)
@@ -169,7 +175,7 @@ class Sender:
             return await send()
         except GuestError:
             if not used_before or time.monotonic() - begun > BROKEN_S:
-                raise  # a target that does not answer would hold up the run twice
+                raise  # don't retry, or the run would wait twice for a target that does not answer
         return await send()  # the connection may have broken since the last run
 
     async def call(self, job: Job, what: str, **parameters: object) -> object:

@@ -1,7 +1,7 @@
 """Implements the volume operations of replicas on this node's storages.
 
-Each volume is created on the storage with the same name as on the source, in a format that supports
-snapshots.
+A replica's volume is created on the storage that has the same name as the disk's storage on the source. The
+volume gets a format that supports snapshots.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from kvorum.storage import NotADiskImage, NoVolume, StorageError, StorageKind, S
 from kvorum.store import Store
 
 LAST_STATE = "last-state-"
-"""The prefix of snapshots that keep a disk's last state before its node failed."""
+"""The name prefix of the snapshots that preserve a disk as it was when its node failed."""
 
 
 class StorageVolumes(Volumes):
@@ -56,17 +56,17 @@ class StorageVolumes(Volumes):
         for path in self._store.guests().values():
             file = self._store.read(path)
             if file is not None and volume in file.text:
-                await self._forget_snapshots(volume, file.text)  # it has become the guest's disk
+                await self._forget_snapshots(volume, file.text)  # the volume is now a guest's disk
                 return
         if any(name.startswith(LAST_STATE) for name in await self.snapshots(volume)):
-            return  # an administrator removes it
+            return  # keep a VM's last state until an administrator removes it
         await self._of(volume).free(VolumeId.parse(volume))
 
     async def snapshots(self, volume: str) -> frozenset[str]:
         try:
             return await self._of(volume).snapshots(VolumeId.parse(volume))
         except (NoVolume, NotADiskImage):
-            return frozenset()  # it was reserved, but not made or only half made
+            return frozenset()  # the name was reserved, but the volume was never fully created
 
     async def snapshot(self, volume: str, name: str) -> None:
         await self._of(volume).snapshot(VolumeId.parse(volume), name)
@@ -78,9 +78,9 @@ class StorageVolumes(Volumes):
         await self._of(volume).delete_snapshot(VolumeId.parse(volume), name)
 
     async def _forget_snapshots(self, volume: str, config: str) -> None:
-        """Remove restore point snapshots from a guest's disk, unless its configuration lists them.
+        """Remove the snapshots of restore points from a replica's volume that has become a guest's disk.
 
-        Snapshots of a disk in use are not removed.
+        Snapshots that the guest's configuration lists are kept. If the disk is in use, nothing is removed.
         """
         with contextlib.suppress(StorageError):
             for name in await self.snapshots(volume):
@@ -92,9 +92,9 @@ class StorageVolumes(Volumes):
 
 
 def snapshot_format(kind: StorageKind) -> str:
-    """Returns the format for replicas on a storage.
+    """Returns the format for replicas on a storage: the first of its formats that supports snapshots.
 
-    Raises ``ReplicationError`` if none supports snapshots.
+    Raises ``ReplicationError`` if the storage has no such format.
     """
     able = kind.capabilities
     for format in able.formats:

@@ -1,8 +1,11 @@
 """Takes over a guest from a lost node, using its newest restore point on this node.
 
-The replica's volumes become the guest's disks and keep their names. One store transaction moves the
-configuration and writes the volumes into it. That transaction is the commit point: the replica's record is
-removed only afterwards, and removing a replica never removes a volume that a configuration refers to.
+The replica's volumes become the guest's disks and keep their names. One store transaction moves the guest's
+configuration to this node and points its disks at these volumes. This transaction is the commit point of the
+takeover.
+
+The replica's record is removed only afterwards. Its removal can't harm the guest, because removing a replica
+skips every volume that a guest's configuration refers to.
 """
 
 from __future__ import annotations
@@ -40,10 +43,10 @@ async def take_over(
     who: str,
     log: TaskLog,
 ) -> float:
-    """Move the guest of a job to this node, with its newest restore point. Returns the time of that point.
+    """Move a job's guest to this node, in the state of its newest restore point.
 
-    The caller must have made sure that the guest runs on no node. Raises ``KvorumError``, and can be
-    repeated.
+    Returns the time of the restore point. The caller must have made sure that the guest is not running
+    anywhere. Raises ``KvorumError``, and can be repeated.
     """
     store, node = manager.store, manager.store.node
     vmid = int(job.partition("-")[0])
@@ -120,10 +123,11 @@ async def raw_tpm_state(
 def taken_over(
     config: GuestConfig, replica: Replica, point: Point, local: Callable[[Disk], bool]
 ) -> tuple[GuestConfig, list[str]]:
-    """Returns the configuration with the restore point's volumes, and a list of warnings.
+    """Returns the configuration with the restore point's volumes, and a list of warnings. Pure.
 
-    The warnings name the disks and snapshots that the replica lacks. ``local`` returns whether a disk was
-    only on the lost node. Pure.
+    The guest's snapshots, and its local disks that were not replicated, are removed from the configuration
+    with a warning. ``local`` is a function that returns whether a disk is on a local storage of the lost
+    node.
     """
     lines = []
     for name in tree.snapshots(config):

@@ -34,7 +34,7 @@ OPEN_S = 20.0
 """How long the volumes stay open after a run, so that the next run need not start new processes."""
 LEAVING_TRIES = 600
 DIGEST_BYTES = 16
-"""The number of bytes of a block's SHA-256 that are compared."""
+"""The length to which a block's SHA-256 digest is shortened for the comparison, in bytes."""
 
 
 class Request(msgspec.Struct, frozen=True, kw_only=True):
@@ -77,19 +77,27 @@ class Receiver:
         self._serving: dict[str, contextlib.AsyncExitStack] = {}
         self._served: dict[str, Served] = {}
         self._opened = set[str]()
-        """The jobs whose current run has opened the volumes for writing, and may have unsynced data."""
+        """The jobs whose current run has opened the volumes for writing. Their data may not be synced yet."""
         self._after: dict[str, asyncio.Task[None]] = {}
         """Each job's background task, which cleans up after the last run and later closes the volumes."""
         self._completed_at: dict[str, float] = {}
         self._locks: dict[str, asyncio.Lock] = {}
         self.before_first: Callable[[Request], Awaitable[None]] | None = None
-        """A callback that reuses the guest's old local disks before a run. It may raise ``KvorumError``."""
+        """A callback that is called before each run, and may raise ``KvorumError``.
+
+        If the guest has failed over from this node, the callback turns its old disks into the replica.
+        """
         self.renamed: Callable[[str, str], None] = lambda old, new: None
         """Called with the old and new name of a disk that has become a replica's volume. It may block."""
 
     async def begin(self, request: Request) -> Ready:
-        """Prepare the volumes, and end an interrupted run of the job. Raises ``KvorumError``."""
-        for _ in range(LEAVING_TRIES):  # a guest that has just left may leave its volumes as a replica
+        """Prepare the replica's volumes for a new run. Raises ``KvorumError``.
+
+        If the job's previous run was interrupted, the new run replaces it.
+        """
+        # Wait while an operation on this node uses the guest. It may be a migration that has just moved
+        # the guest away, and is about to turn the guest's old volumes into the replica.
+        for _ in range(LEAVING_TRIES):
             if not self._held(request.vmid):
                 break
             await asyncio.sleep(0.1)
@@ -109,7 +117,10 @@ class Receiver:
             return Ready(replica=replica, fresh=tuple(sorted(fresh)))
 
     async def digests(self, job: str, key: str, offset: int, length: int) -> str:
-        """Returns the digests of a range's blocks, joined and in base64. Raises ``KvorumError``."""
+        """Returns the digests of the blocks in a range of the disk ``key``, concatenated and in base64.
+
+        Raises ``KvorumError``.
+        """
         if job in self._served or job not in self._serving:
             await self._end(job)
             stack = self._serving[job] = contextlib.AsyncExitStack()
@@ -123,9 +134,9 @@ class Receiver:
         return base64.b64encode(await asyncio.to_thread(read)).decode()
 
     async def open(self, job: str) -> Endpoint:
-        """Serve the volumes to the source. Raises ``KvorumError``.
+        """Serve the replica's volumes to the source for writing. Raises ``KvorumError``.
 
-        They stay open for ``OPEN_S`` after the run, because another one may follow soon.
+        The volumes stay open for ``OPEN_S`` after the run, because the next run may follow soon.
         """
         async with self.alone(job, while_served=True):
             self._opened.add(job)
@@ -148,10 +159,11 @@ class Receiver:
         return served
 
     async def show(self, job: str, point: str) -> Endpoint:
-        """Serve a restore point for reading until ``end`` or the next run. Raises ``KvorumError``.
+        """Serve a restore point for reading, until ``end`` is called or the next run begins.
 
-        This may roll the replica's volumes back, so the guest must be off. A stopped guest has no dirty
-        bitmap, so the next run compares the volumes with the guest's disks and corrects every difference.
+        The guest must be off, because this method may roll the replica's volumes back to the restore point. A
+        stopped guest has no dirty bitmap, so the next run compares the volumes with the guest's disks and
+        corrects every difference. Raises ``KvorumError``.
         """
         async with self.alone(job):
             await self._check_replica(job)
@@ -178,10 +190,10 @@ class Receiver:
     async def complete(
         self, job: str, point: str, at: float, config: str, sent: int = 0, beside: str = ""
     ) -> Replica:
-        """Make a restore point from the received data. The point with the id ``beside`` does not expire.
+        """Make a restore point from the received data. Raises ``KvorumError``.
 
-        Expired restore points are removed afterwards, before anything else is done with the replica. Raises
-        ``KvorumError``.
+        Expired restore points are then removed in the background, and other operations on the replica wait
+        for this. The restore point with the id ``beside`` is kept even if it is due to expire.
         """
         lock = self._lock(job)
         await lock.acquire()
@@ -194,9 +206,8 @@ class Receiver:
                     )
                 await self._end(job)
                 if time.monotonic() - self._completed_at.get(job, -OPEN_S) < OPEN_S:
-                    await self._open(
-                        job
-                    )  # for frequent runs, this is cheaper than a process for each snapshot
+                    # Runs are frequent, so one storage daemon is cheaper than a process for each snapshot.
+                    await self._open(job)
             await self._check_replica(job)
             known = jobs(self._store).get(job)
             new = Point(id=point, at=at, disks={}, config=config, sent=sent)
@@ -216,7 +227,7 @@ class Receiver:
     async def adopt(
         self, job: str, vmid: int, guest: str, uuid: str, volumes: Mapping[str, tuple[str, int]]
     ) -> None:
-        """Turn the volumes of a guest that has left into the job's replica. Raises ``KvorumError``."""
+        """Turn the volumes that a migrated guest has left here into its replica. Raises ``KvorumError``."""
         async with self.alone(job):
             await self.replicas.adopt(job, vmid, guest, uuid, volumes, self.renamed)
 
@@ -235,9 +246,9 @@ class Receiver:
 
     @contextlib.asynccontextmanager
     async def alone(self, job: str, *, while_served: bool = False) -> AsyncIterator[None]:
-        """Hold the lock of a job's replica, and stop serving its volumes.
+        """Get exclusive access to a job's replica: hold its lock, and stop serving its volumes.
 
-        With ``while_served``, volumes that are being served to the job's source for writing stay open.
+        With ``while_served``, the volumes stay open if they are being served to the source for writing.
         """
         async with self._lock(job):
             self._stop_waiting(job)
@@ -281,7 +292,7 @@ class Receiver:
             await stack.aclose()
 
     async def _check_replica(self, job: str) -> Replica | None:
-        """Returns the record of a job.
+        """Returns the record of a job's replica, after checking that the replica may still be changed.
 
         Raises ``ReplicationError`` if the guest has failed over to the replica, because the volumes are then
         the guest's disks.
@@ -306,7 +317,10 @@ class Receiver:
         }
 
     def _address(self) -> str:
-        """Returns this node's address in the replication network, or its cluster address if none is set."""
+        """Returns this node's address in the replication network.
+
+        If no such network is configured, returns the node's cluster address.
+        """
         if wanted := self._transport().get("network", ""):
             found = network.within(wanted, network.own_addresses())
             if len(found) != 1:

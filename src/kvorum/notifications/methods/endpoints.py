@@ -206,7 +206,10 @@ def _declare(kind: _Kind) -> None:
 
 
 def shown(target: Entry) -> Row:
-    """Returns a target for a client: without secrets, but with the names of a webhook's secrets."""
+    """Returns a target as the API shows it.
+
+    Secrets are left out, but a webhook's secrets are listed by name.
+    """
     found = row(target)
     if target.type == "webhook" and target.secrets():
         found["secret"] = webhook.names(target.secrets())
@@ -214,7 +217,10 @@ def shown(target: Entry) -> Row:
 
 
 def _secrets(type: str, given: dict[str, Any], target: Entry | None) -> tuple[str, ...] | None:
-    """Remove the secrets from the settings ``given`` and return them, or ``None`` if none were given."""
+    """Remove the secrets from the settings in ``given``, and return them.
+
+    Returns ``None`` if ``given`` has no secrets.
+    """
     found = given.pop(SECRETS.get(type, ""), None)
     if found is None or isinstance(found, str):
         return None if found is None else (found,)

@@ -1,4 +1,4 @@
-"""Defines the common parameters, permissions and edits of the methods for notifications."""
+"""Defines the parameters, permissions and helper functions that the API methods for notifications share."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ USE = AnyOf((MODIFY, AUDIT, Privilege(_ON, "Mapping.Use")))
 CONNECT = AllOf(
     (MODIFY, AnyOf((Privilege("/", "Sys.Audit", "Sys.Modify"), Privilege("/", "Sys.AccessNetwork"))))
 )
-"""The permission for settings that make nodes connect to other servers."""
+"""The permission to create or change a target.
+
+It requires extra privileges, because a target makes the nodes connect to another server.
+"""
 
 T = TypeVar("T")
 
@@ -52,7 +55,10 @@ def each(check: Callable[[str], object]) -> AfterValidator:
 
 Line = Annotated[str, AfterValidator(_one_line)]
 Lines = Annotated[tuple[Line, ...], BeforeValidator(_listed)]
-"""An array parameter. Unlike in a ``-list`` parameter, the items may contain commas and spaces."""
+"""An array parameter whose items may contain commas and spaces.
+
+A parameter with a ``-list`` format, in contrast, is split at these characters.
+"""
 Name = Annotated[
     str, Field(max_length=64, pattern=r"^[A-Za-z][\w.-]+$", description="The name, such as 'mail-to-admins'.")
 ]
@@ -84,9 +90,10 @@ Origin = Literal["user-created", "builtin", "modified-builtin"]
 
 
 def settings(p: Parameters) -> tuple[dict[str, str | tuple[str, ...]], set[str]]:
-    """Returns the settings in the format of the file, and the names of the settings to remove.
+    """Convert API parameters to settings for notifications.cfg.
 
-    A parameter with an empty value also removes its setting.
+    Returns the settings to write, and the names of the settings to remove. A setting is removed if it is
+    listed in ``delete``, or if its parameter is empty.
     """
     found: dict[str, str | tuple[str, ...]] = {}
     gone = set(getattr(p, "delete", ()))
@@ -126,7 +133,10 @@ def find(entries: Mapping[str, Entry], name: str, type: str) -> Entry:
 
 
 def with_digest(ctx: Context, found: Row) -> Row:
-    """Adds the digest of notifications.cfg, if the file exists. A client may send it with a change."""
+    """Returns the row ``found`` with the digest of notifications.cfg added, if the file exists.
+
+    A client can send the digest with an update. The update is then refused if the file has changed.
+    """
     file = ctx.store.read(FILE)
     return {**found, "digest": file.digest} if file is not None else found
 

@@ -214,7 +214,10 @@ def rows(store: Store) -> list[Row]:
 
 
 def one(ctx: Context, id: str) -> Row:
-    """Returns the row of one job that the caller may see. Raises ``KvorumError``."""
+    """Returns a job's row for the API.
+
+    Raises ``KvorumError`` if the job does not exist, or if the caller may not see it.
+    """
     for row in rows(ctx.store):
         if row["id"] == id and ctx.allowed(f"/vms/{row['guest']}", "VM.Audit"):
             return row

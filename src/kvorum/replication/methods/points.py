@@ -130,7 +130,7 @@ async def clone_point(ctx: Context, p: CloneParameters) -> Work:
 
 
 def _job(ctx: Context, id: str) -> Job:
-    """Returns a job that the caller may see. Raises ``KvorumError``."""
+    """Returns the job ``id``. Raises ``KvorumError`` if it is missing, invalid or hidden from the caller."""
     one(ctx, id)
     job = jobs(ctx.store).get(id)
     if job is None:

@@ -1,4 +1,8 @@
-"""API methods that show and run the replication jobs of a node's guests, and use the replicas on a node."""
+"""API methods for replication on one node.
+
+Some show and run the jobs of the node's own guests. The others list, test and take over the replicas that the
+node keeps for other nodes.
+"""
 
 from __future__ import annotations
 
@@ -218,7 +222,7 @@ async def boot_test(ctx: Context, p: NodeJob) -> Work:
 
 
 def _told(result: Result | None) -> Row:
-    """Returns the columns of a boot test in a job's row."""
+    """Returns the fields that show the result of the last boot test in a job's status row."""
     if result is None:
         return {}
     return {"boot_tested": int(result.at), "boot_ok": result.ok, "boot_text": result.text}
