@@ -1,5 +1,6 @@
-"""Reads and writes VMA archives, which hold a guest's configurations and disks in one sequential stream.
+"""Reads and writes VMA archives, which hold a guest's configuration files and disks in one stream.
 
-A header names the configurations and the devices (disks). Extents follow the header. Each extent lists up to
-59 clusters of 64 KiB, and contains their non-zero blocks of 4 KiB.
+An archive begins with a header, which contains the configuration files and lists the devices (disks). The
+disk data follows in *extents*. A disk is divided into *clusters* of 64 KiB, and a cluster into *blocks* of 4
+KiB. Each extent lists up to 59 clusters, and stores only their non-zero blocks.
 """

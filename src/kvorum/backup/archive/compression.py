@@ -25,7 +25,9 @@ _CHUNK_BYTES = 1 << 20
 
 
 class _Checked:
-    """A stream that converts errors of reading and decompressing to ``BackupError`` or ``DamagedArchive``."""
+    """A stream that raises ``BackupError`` if reading fails, and ``DamagedArchive`` if the data
+    is corrupt.
+    """
 
     def __init__(self, read: Callable[[int], bytes | memoryview]) -> None:
         self._read = read
@@ -66,7 +68,10 @@ def unpacked(file: BufferedReader) -> Iterator[Stream]:
 
 @contextlib.contextmanager
 def _lzop(file: BinaryIO) -> Iterator[Stream]:
-    """Yield a stream of the output of ``lzop -dc``. At the end of the stream, lzop's status is checked."""
+    """Yield a stream that decompresses a file with ``lzop -dc``.
+
+    If lzop has failed, reading raises ``DamagedArchive`` at the end of the stream.
+    """
     process = _start_lzop("-dc", subprocess.PIPE, subprocess.PIPE)
     assert process.stdin is not None and process.stdout is not None and process.stderr is not None
     packed, output, errors = process.stdin, process.stdout, process.stderr
@@ -96,7 +101,7 @@ def _lzop(file: BinaryIO) -> Iterator[Stream]:
 
 
 class PartWriter(Protocol):
-    """Writes the parts of an archive. Each part is the header or an extent."""
+    """Writes an archive part by part. A part is either the header or one extent."""
 
     def write(self, part: bytes, /) -> object:
         """Write a part."""
@@ -104,10 +109,11 @@ class PartWriter(Protocol):
 
 @contextlib.contextmanager
 def writer_of(compress: str, file: BinaryIO, threads: int = 1) -> Iterator[PartWriter]:
-    """Yields a writer that compresses parts into a file. ``compress`` is ``zst``, ``gz``, ``lzo`` or empty.
+    """Yield a writer that compresses the parts of an archive into a file.
 
-    All data is written when the context ends without an error. ``threads`` is the number of compression
-    threads, and applies only to ``zst``.
+    ``compress`` is ``zst``, ``gz``, ``lzo``, or empty for no compression. ``threads`` is the number of
+    compression threads, and applies only to ``zst``. The file is complete only after the context has ended
+    without an error.
     """
     if compress == "zst":
         with ThreadPoolExecutor(threads, "zstd") as pool:

@@ -1,4 +1,8 @@
-"""Encodes and decodes VMA extents: a head of 512 bytes that lists clusters, then their non-zero blocks."""
+"""Encodes and decodes the extents of VMA archives.
+
+An extent begins with a *head* of 512 bytes, which lists its clusters. The non-zero blocks of these clusters
+follow the head.
+"""
 
 from __future__ import annotations
 
@@ -59,7 +63,10 @@ class ExtentWriter:
         return self.finish() if len(self._entries) == MOST_CLUSTERS else None
 
     def finish(self) -> bytes | None:
-        """Returns the clusters collected since the last extent as a new extent, or ``None`` if none were."""
+        """Encode the clusters that were added since the last extent, and return them as a new extent.
+
+        Returns ``None`` if there are no such clusters.
+        """
         if not self._entries:
             return None
         head = bytearray(HEAD_BYTES)
@@ -72,7 +79,10 @@ class ExtentWriter:
         return extent
 
     def _add_blocks(self, data: bytes) -> int:
-        """Add a cluster's non-zero blocks, and return their bit mask. Pads a short last block with zeros."""
+        """Add a cluster's non-zero blocks to the extent, and return a bit mask of their positions.
+
+        A short last block is padded with zeros.
+        """
         if short := -len(data) % BLOCK_BYTES:
             data += bytes(short)
         mask = 0
@@ -128,7 +138,7 @@ class ExtentHead:
 
 
 def _ones(mask: int) -> Iterator[tuple[int, int]]:
-    """Yield each run of set bits as a half-open range of bit numbers."""
+    """Yield (start, end) for each run of set bits. For example, ``0b0110`` gives (1, 3)."""
     if mask == _WHOLE:
         yield 0, BLOCKS
         return

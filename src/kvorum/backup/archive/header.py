@@ -1,7 +1,8 @@
 """Encodes and decodes the header of VMA archives.
 
-The header has a fixed part of 12288 bytes, followed by the blob buffer with all names and configurations.
-Numbers are big-endian, except for the length of a blob.
+The header begins with a fixed part of 12288 bytes. The *blob buffer* follows, which stores each name and each
+configuration file as a blob: a length, then the bytes. The lengths of blobs are little-endian, and all other
+numbers are big-endian.
 """
 
 from __future__ import annotations
@@ -15,12 +16,12 @@ from kvorum.backup.errors import BackupError, DamagedArchive
 
 MAGIC = b"VMA\0"
 FIXED_BYTES = 12288
-"""The size of the part before the blob buffer, which is the same in every archive."""
+"""The size of the header's fixed part, which comes before the blob buffer."""
 MOST_CONFIGS = 256
 MOST_DEVICES = 255
 MOST_BLOB_BYTES = 65535
 MOST_BLOBS_BYTES = 32 << 20
-"""The size limit of the blob buffer. It exceeds the largest possible configurations and names together."""
+"""The size limit of the blob buffer. Even 256 configuration files of 64 KiB each fill only half of it."""
 
 _START = struct.Struct(">4sI16sQ16sIII")
 _MD5 = slice(32, 48)
@@ -85,7 +86,7 @@ def render(header: Header) -> bytes:
 
 
 def whole_bytes(fixed: bytes) -> int:
-    """Return the total size of a header, read from its fixed part. Raises ``DamagedArchive``."""
+    """Returns the total size of a header, given its fixed part. Raises ``DamagedArchive``."""
     if not fixed:
         raise DamagedArchive("is empty: it was not written or copied completely")
     if fixed[: len(MAGIC)] != MAGIC:

@@ -38,7 +38,10 @@ class ArchiveReader:
         self._seen = {device.number: _Seen() for device in self.header.devices}
 
     def extents(self) -> Iterator[Extent]:
-        """Yield the extents in file order, without data beyond a device's end. Raises ``DamagedArchive``."""
+        """Yield the extents in file order. Raises ``DamagedArchive``.
+
+        Data beyond the end of a device is cut off.
+        """
         while head := self._read(extents.HEAD_BYTES):
             extent = ExtentHead.parse(head, self.header.uuid)
             data = self._read(extent.blocks * extents.BLOCK_BYTES)
@@ -75,7 +78,7 @@ class ArchiveReader:
         return Run(run.device, run.offset, run.data[: max(0, size - run.offset)])
 
     def _read(self, size: int) -> bytes | memoryview:
-        """Returns exactly ``size`` bytes, or fewer at the end."""
+        """Returns exactly ``size`` bytes, or fewer at the end of the stream."""
         data = self._stream.read(size)
         if len(data) == size or not data:
             return data
@@ -87,10 +90,10 @@ class ArchiveReader:
 
 
 class _Seen:
-    """Tracks which clusters of a device the archive has contained so far.
+    """A bitmap of a device's clusters that shows which ones have been read from the archive so far.
 
-    The bitmap is allocated in pages on demand, so that a false device size in an archive does not use much
-    memory.
+    The bitmap is allocated in pages on demand. So it stays small even if an archive falsely declares a huge
+    device.
     """
 
     def __init__(self) -> None:

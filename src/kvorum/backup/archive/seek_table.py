@@ -1,7 +1,7 @@
-"""Encodes and decodes the seek table at the end of a Zstandard file: the size of each frame.
+"""Encodes and decodes the seek table at the end of a Zstandard file, which lists the size of each frame.
 
-The layout is that of the Zstandard Seekable Format (contrib/seekable_format in the zstd project). Programs
-that do not know it skip the table.
+The table follows the Zstandard Seekable Format (contrib/seekable_format in the zstd project). Programs that
+do not support this format skip the table.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class SeekTable:
         self._frames += _FRAME.pack(packed, unpacked)
 
     def render(self) -> bytes:
-        """Returns the skippable frame that ends the file."""
+        """Returns the table, encoded as a skippable Zstandard frame for the end of the file."""
         foot = _FOOT.pack(len(self._frames) // _FRAME.size, 0, _SEEKABLE)
         return _HEAD.pack(_SKIPPABLE, len(self._frames) + len(foot)) + self._frames + foot
 

@@ -1,8 +1,8 @@
 """Provides random access to the disks in an archive.
 
-This works only for archives that Kvorum has written. Their extents list the clusters of all disks in order,
-59 per extent, so the extent that holds a cluster can be calculated. The range of disk data that one extent
-covers is called a *window*.
+This works only for archives that Kvorum has written. Kvorum writes the clusters of all disks in order, 59 per
+extent, so a reader can calculate which extent holds a given cluster. The disk data of one extent is called a
+*window*.
 """
 
 from __future__ import annotations
@@ -45,11 +45,14 @@ class _Window(NamedTuple):
     data: bytes | bytearray
     """Empty if all bytes are zero."""
     runs: tuple[tuple[int, int], ...]
-    """The start and end offsets of the ranges with data. Everything else is zero."""
+    """The start and end offsets of the window's ranges with data. The rest of the window is zero."""
 
 
 def has_random_access(path: Path) -> bool:
-    """Returns whether ``ArchiveWindows`` can probably open an archive. Reads only its beginning."""
+    """Returns whether an archive seems to allow random access with ``ArchiveWindows``.
+
+    Only the beginning of the archive is read, so opening it may still fail.
+    """
     with path.open("rb") as file:
         return _is_plain(file) or zstd.begins_with_short_frame(file)
 
@@ -105,7 +108,10 @@ class ArchiveWindows:
                 yield Range(end - at, False)
 
     def _within(self, device: int, offset: int, length: int) -> Iterator[tuple[_Window, int, int]]:
-        """Yield each window that overlaps a range, with the start and end of the overlap in that window."""
+        """Yield (window, start, end) for each window that overlaps a range of a device.
+
+        ``start`` and ``end`` are the offsets of the overlap within the window.
+        """
         at = self._firsts[device] * CLUSTER_BYTES + offset
         end = at + length
         while at < end:
@@ -154,9 +160,9 @@ class ArchiveWindows:
             raise BackupError(NO_RANDOM_ACCESS)
 
     def _find_frames(self, file: BinaryIO) -> None:
-        """Find the extents of a compressed archive: each is a frame of its own."""
+        """Find the extents of a compressed archive, in which each extent is a separate Zstandard frame."""
         starts = seek_table.read(file)
-        if starts is None:  # a backup of an earlier version, or another program's
+        if starts is None:  # no seek table: an earlier Kvorum or another program wrote the archive
             file.seek(0)
             starts = zstd.frame_starts(file)
         if starts is None or len(starts) < 2:
@@ -165,7 +171,7 @@ class ArchiveWindows:
         self._count_clusters(self._part(0))
 
     def _count_clusters(self, whole: bytes) -> None:
-        """Parse the header, and number the clusters of all devices."""
+        """Parse the header, and number the clusters of all devices in one consecutive sequence."""
         self.header = header.parse(whole)
         self._firsts: dict[int, int] = {}
         self._count = 0
@@ -174,13 +180,19 @@ class ArchiveWindows:
             self._count += -(-device.size_bytes // CLUSTER_BYTES)
 
     def _check_places(self, number: int, head: ExtentHead) -> None:
-        """Raise ``BackupError`` unless an extent has the clusters that belong at its position."""
+        """Check that an extent lists its clusters in the order in which Kvorum writes them.
+
+        Extent 0 must list clusters 0 to 58, extent 1 clusters 59 to 117, and so on. Raises ``BackupError``.
+        """
         for place, (_, device, index) in enumerate(head.entries, number * MOST_CLUSTERS):
             if self._firsts.get(device, -1) + index != place:
                 raise BackupError(NO_RANDOM_ACCESS)
 
     def _find_plain_extents(self) -> None:
-        """Find the extents of an uncompressed archive: the head of each says where the next one begins."""
+        """Find the extents of an uncompressed archive.
+
+        The head of each extent gives the extent's size, and thus the offset of the next extent.
+        """
         whole = header.whole_bytes(os.pread(self._file, header.FIXED_BYTES, 0))
         self._count_clusters(os.pread(self._file, whole, 0))
         self._starts = array("Q", [0, whole])

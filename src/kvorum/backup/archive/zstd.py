@@ -21,11 +21,14 @@ from kvorum.backup.archive.seek_table import SeekTable
 MAGIC = b"\x28\xb5\x2f\xfd"
 THREADS = 2
 _LEVEL = 1
-"""The compression level. It is twice as fast as zstd's default of 3, and the result is 10 % larger."""
+"""The compression level. Level 1 is twice as fast as zstd's default of 3, and its output is 10 % larger."""
 _BLOCK_BYTES = 128 << 10
 """The maximum size of a decompressed block."""
 _MOST_BLOCKS = 32
-"""The number of blocks per piece when a frame is split. A frame with a small declared size is not split."""
+"""The number of blocks in each piece of a long frame. A long frame is decompressed piece by piece.
+
+A frame is not split if its header declares a decompressed size of at most ``_MOST_BYTES``.
+"""
 _MOST_BYTES = _MOST_BLOCKS * _BLOCK_BYTES
 _SKIPPABLE = b"\x2a\x4d\x18"
 _SIZE_BYTES, _DICTIONARY_BYTES = (0, 2, 4, 8), (0, 1, 2, 4)
@@ -33,7 +36,10 @@ _REPEATED = 1
 
 
 class _Piece(NamedTuple):
-    """Consecutive compressed blocks of one frame. ``first`` and ``last`` mark the frame's start and end."""
+    """Consecutive compressed blocks of one frame.
+
+    ``first`` is true if the piece begins its frame, and ``last`` is true if the piece ends its frame.
+    """
 
     packed: bytes
     first: bool
@@ -42,7 +48,7 @@ class _Piece(NamedTuple):
 
 @contextlib.contextmanager
 def reader_of(file: BinaryIO, threads: int = THREADS) -> Iterator[ZstdReader]:
-    """Yield a reader that decompresses a file from its current position, with read-ahead in threads."""
+    """Yield a reader that decompresses a file from its current position. Threads decompress data ahead."""
     with ThreadPoolExecutor(threads, "unzstd") as pool, ThreadPoolExecutor(1, "unzstd-long") as alone:
         reader = ZstdReader(file, pool, alone, threads + 1)
         try:
@@ -52,7 +58,11 @@ def reader_of(file: BinaryIO, threads: int = THREADS) -> Iterator[ZstdReader]:
 
 
 class ZstdReader:
-    """Decompresses a file: short frames in parallel, and the pieces of a long frame in order."""
+    """Decompresses a Zstandard file.
+
+    Short frames are decompressed in parallel. A long frame is split into pieces, which one thread
+    decompresses in order.
+    """
 
     def __init__(
         self, file: BinaryIO, pool: ThreadPoolExecutor, alone: ThreadPoolExecutor, most: int
@@ -68,7 +78,8 @@ class ZstdReader:
     def read(self, size: int, /) -> memoryview:
         """Returns up to ``size`` bytes. An empty result means the end of the file.
 
-        Raises ``EOFError`` if the file ends within a frame, ``ZstdError``, and ``OSError``.
+        Raises ``EOFError`` if the file ends within a frame, ``ZstdError`` if the data is damaged, and
+        ``OSError`` if the file can't be read.
         """
         while not self._ready:
             while len(self._waiting) < self._most and (ahead := self._next()):
@@ -85,9 +96,10 @@ class ZstdReader:
             each.cancel()
 
     def _next(self) -> Future[bytes] | None:
-        """Start to decompress the next piece, and return a future of its data, or ``None`` at the end.
+        """Start to decompress the next piece, and return a future for its data.
 
-        An error in reading the file is raised by the future, not by this method.
+        Returns ``None`` at the end of the file. If the file can't be read, the error is stored in the future
+        instead of being raised here.
         """
         try:
             piece = next(self._pieces, None)
@@ -147,7 +159,10 @@ def _exactly(file: BinaryIO, size: int) -> bytes:
 
 
 def begins_with_short_frame(file: BinaryIO) -> bool:
-    """Returns whether a file's first frame is short enough to decompress in one step, as Kvorum's are."""
+    """Returns whether a file's first frame is short enough to decompress in one step.
+
+    This is true of all frames that Kvorum writes.
+    """
     try:
         piece = next(_pieces(file), None)
     except (EOFError, zstandard.ZstdError):
@@ -180,7 +195,7 @@ def unpack_frame(frame: bytes) -> bytes:
 
 
 class ZstdWriter:
-    """Writes each part as a separate frame, which a thread of ``pool`` compresses."""
+    """Writes each part of an archive as a separate frame. The threads of ``pool`` compress the frames."""
 
     def __init__(self, file: BinaryIO, pool: ThreadPoolExecutor, most: int) -> None:
         self._file = file
@@ -196,7 +211,7 @@ class ZstdWriter:
             self._write_next()
 
     def finish(self) -> None:
-        """Write the parts that are still being compressed, and the seek table."""
+        """Wait until the remaining parts are compressed, write them, and append the seek table."""
         while self._waiting:
             self._write_next()
         self._file.write(self._table.render())

@@ -1,4 +1,7 @@
-"""Finds the backup jobs (``vzdump`` in /etc/pve/jobs.cfg). Each node runs them for its own guests."""
+"""Finds the backup jobs, which are the ``vzdump`` sections of /etc/pve/jobs.cfg.
+
+Each node runs the jobs for its own guests.
+"""
 
 from kvorum.core.sections import Section
 from kvorum.store import Store

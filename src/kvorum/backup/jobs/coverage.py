@@ -36,10 +36,11 @@ def covered(
 
 
 def reached(jobs: Iterable[Section], owners: Mapping[int, str], users: str) -> set[int]:
-    """Returns the guests that a job really backs up: it selects them, and it runs on their node.
+    """Returns the ids of the guests that the enabled jobs actually back up.
 
-    This differs from ``covered`` for a job that is restricted to one ``node`` and lists a guest that has
-    moved to another node. That guest still counts as covered, so its backup becomes overdue.
+    Unlike ``covered``, this takes into account where a job runs. Suppose that a job runs only on node A and
+    lists a guest that has moved to node B. That guest is not in the result. It still counts as covered, so
+    its backup becomes overdue.
     """
     return {
         vmid
@@ -50,9 +51,10 @@ def reached(jobs: Iterable[Section], owners: Mapping[int, str], users: str) -> s
 
 
 def selections(options: Mapping[str, str]) -> int:
-    """Returns how many of the selectors ``vmid``, ``pool`` and ``all`` (or ``exclude``) a job uses.
+    """Returns in how many ways a job selects its guests. A valid job uses exactly one.
 
-    ``all 0`` does not count.
+    The three ways are ``vmid``, ``pool`` and ``all``. ``exclude`` counts as ``all``, and ``all 0`` does not
+    count.
     """
     return sum(("vmid" in options, "pool" in options, _selects_all(options)))
 
@@ -66,7 +68,10 @@ def _ids(text: str) -> set[int]:
 
 
 def _pool(users: str, pool: str) -> set[int]:
-    """Returns the guests of a pool: ``pool:ID:comment:vmids:storages:`` in user.cfg."""
+    """Returns the ids of a pool's guests.
+
+    ``users`` is the text of user.cfg, in which a pool is a line ``pool:ID:comment:vmids:storages:``.
+    """
     for line in users.splitlines():
         parts = line.split(":")
         if len(parts) > 3 and parts[0] == "pool" and parts[1] == pool:

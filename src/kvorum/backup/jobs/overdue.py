@@ -1,13 +1,18 @@
 """Finds the guests whose last good backup is older than their job's schedule allows. Pure.
 
-The cluster's file ``backup-state.json`` stores two times for each guest: when its last good backup started,
-and since when a job has covered the guest. Starting from the later of the two, a guest is overdue if both of
-these hold:
+The cluster-wide file ``backup-state.json`` stores two times for each guest: the start of its last good
+backup, and the time at which a job began to cover the guest. The later of the two is the *reference time*. A
+guest's backup is overdue if both of these conditions hold:
 
-- The job's next run is past due by more than a grace period. The grace period gives the run time to reach the
-  guest. It is half of the interval to the following run, but at most 12 hours.
+- The job's first run after the reference time was due more than a grace period ago. The grace period allows
+  for a run that backs up other guests first. It is half of the interval between that run and the next one,
+  but at most 12 hours.
 
-- More time has passed than the shortest interval between the job's runs.
+- The time that has passed since the reference time is longer than the shortest interval between the job's
+  runs.
+
+For example, a job runs daily at 21:00, and a guest's last good backup started on Monday at 21:05. The backup
+is overdue from Wednesday at 09:00.
 """
 
 from __future__ import annotations
@@ -29,10 +34,10 @@ _RUNS_COMPARED = 8
 
 
 class Saved(msgspec.Struct, frozen=True):
-    """The recorded state of a guest's backups. Fields may only be added."""
+    """The recorded state of a guest's backups. This is a stored format, so never rename or remove a field."""
 
     since: float = 0.0
-    """The time since which a job has covered the guest, in Unix seconds, or 0 if no job covers it."""
+    """The time at which a job began to cover the guest, in Unix seconds, or 0 if no job covers it."""
     good: float = 0.0
     """The start of the guest's last good backup, in Unix seconds, or 0 if there is none."""
 
@@ -53,10 +58,11 @@ def encode(saved: Mapping[int, Saved]) -> bytes:
 def known(
     saved: Mapping[int, Saved], covered: Collection[int], exist: Iterable[int], now: float
 ) -> dict[int, Saved]:
-    """Returns ``saved``, updated for the guests that exist and those that jobs cover now.
+    """Returns a copy of ``saved`` that is updated to the current guests and jobs.
 
-    Removed guests are dropped. ``since`` becomes ``now`` for a newly covered guest, and 0 for an uncovered
-    one.
+    ``exist`` has the ids of all guests, and ``covered`` the ids of those that a job covers. Guests that no
+    longer exist are dropped. A guest's ``since`` is set to ``now`` if the guest is newly covered, and to 0 if
+    no job covers it.
     """
     found = {}
     for vmid in exist:
@@ -70,7 +76,10 @@ def known(
 def overdue(
     jobs: Iterable[Section], owners: Mapping[int, str], users: str, saved: Mapping[int, Saved], now: float
 ) -> set[int]:
-    """Returns the guests whose backup is overdue. ``users`` is the text of user.cfg, for the pools."""
+    """Returns the ids of the guests whose backup is overdue.
+
+    ``users`` is the text of user.cfg, which defines the pools.
+    """
     found: set[int] = set()
     for job in jobs:
         try:

@@ -35,7 +35,10 @@ class JobsOfGuests(GuestBackupJobs):
 
 
 def _without(job: Section, vmid: int) -> Section | None:
-    """Returns the job with a guest removed from its lists, or ``None`` if it then selects no guest."""
+    """Returns the job with a guest removed from its ``vmid`` and ``exclude`` lists.
+
+    Returns ``None`` if that guest was the only one that the job selected.
+    """
     left = job
     for key in ("vmid", "exclude"):
         named = re.findall(r"[^,;\s]+", job.options.get(key, ""))
@@ -44,7 +47,7 @@ def _without(job: Section, vmid: int) -> Section | None:
         if others := [each for each in named if each != str(vmid)]:
             left = left.changed({key: ",".join(others)})
         else:
-            # ``exclude`` implies ``all``. When it is removed, set ``all`` so that the job still selects all
-            # guests.
+            # ``exclude`` implies ``all``. When ``exclude`` is removed, set ``all`` so that the job still
+            # selects all guests.
             left = left.changed({"all": "1"} if key == "exclude" else {}, {key})
     return left if selections(left.options) or left is job else None

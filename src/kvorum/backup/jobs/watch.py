@@ -1,4 +1,4 @@
-"""Finds guests whose backup is overdue, and notifies about each of them once."""
+"""Finds guests whose backup is overdue, and sends a notification about each of them once."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def saves_here(store: Store, job: Section) -> bool:
 
 
 def register(conditions: Conditions, store: Store) -> None:
-    """Register the condition for notifications about overdue backups."""
+    """Register the periodic check that sends notifications about overdue backups."""
 
     async def look(told: Collection[str], now: float) -> Collection[str]:
         await _update(store, now)

@@ -55,7 +55,10 @@ class JobParameters(BackupParameters):
     comment: str | None = Field(None, max_length=512, description="Description for the job.")
 
     def settings(self) -> dict[str, str]:
-        """Returns the given options as text for jobs.cfg. ``starttime`` and ``dow`` become ``schedule``."""
+        """Returns the options that the caller has set, formatted for jobs.cfg.
+
+        The old options ``starttime`` and ``dow`` are converted to ``schedule``.
+        """
         given = self.given()
         start, days = given.pop("starttime", None), given.pop("dow", None)
         given.pop("id", None)
@@ -207,7 +210,10 @@ def _check(ctx: Context, settings: Mapping[str, str]) -> None:
 
 
 def _check_selection(settings: Mapping[str, str]) -> None:
-    """Raise ``ParameterError`` unless the job selects its guests in exactly one way: by id, pool or all."""
+    """Check that the job selects its guests in exactly one way: by ``vmid``, ``pool`` or ``all``.
+
+    Raises ``ParameterError``.
+    """
     if coverage.selections(settings) != 1:
         raise ParameterError(
             {

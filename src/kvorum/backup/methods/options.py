@@ -33,7 +33,10 @@ CONTAINERS = "Has no effect: it applies only to containers."
 
 
 class BackupParameters(Parameters):
-    """The options of ``vzdump`` and of backup jobs. Those for containers are accepted but have no effect."""
+    """The options that ``vzdump`` and backup jobs share.
+
+    Options that apply only to containers are accepted, but have no effect.
+    """
 
     vmid: Vmids | None = Field(None, description="The IDs of the guests to back up.")
     all: Boolean | None = Field(None, description="Back up all guests of the node.")

@@ -1,4 +1,7 @@
-"""API methods that restore guests from backups. ``POST /nodes/{node}/qemu`` with an archive uses them too."""
+"""Defines the API method that restores a guest from a backup, and checks the caller's permissions.
+
+``POST /nodes/{node}/qemu`` uses the same code if the request names an archive.
+"""
 
 from __future__ import annotations
 
@@ -83,9 +86,10 @@ class RestoreWork(Restoring):
 
 
 async def find_archive(ctx: Context, archive: str) -> Archive:
-    """Check that the caller may read a backup, activate its storage, and return its path or snapshot.
+    """Returns the path of a backup's file, or the backup's restic snapshot.
 
-    Raises ``PermissionDenied`` and ``KvorumError``.
+    First checks that the caller may read the backup, and activates its storage. Raises ``PermissionDenied``
+    and ``KvorumError``.
     """
     if archive == "-":
         why = "a backup can't be read from standard input; save it as a file, and enter its path"
@@ -131,13 +135,14 @@ def _check_vm(ctx: Context, options: RestoreOptions) -> None:
     else:
         check_place(ctx, options.vmid, options.pool or None)
         if there and options.force:
-            check_place(ctx, options.vmid, None)  # the right on a pool is only enough for a new VM
+            check_place(ctx, options.vmid, None)  # a privilege on the pool allows only new VMs
 
 
 def check_content(ctx: Context, prepared: Prepared, vmid: int) -> None:
-    """Check that the caller may use the backup's settings, since somebody else may have written them.
+    """Check that the caller may use the settings in the backup, and the storages for the new volumes.
 
-    Settings that the guest ``vmid`` already has need no rights. Raises ``PermissionDenied``.
+    The settings need a check because somebody else may have written the backup. Bridges and cloud-init
+    snippets that the guest ``vmid`` already uses need no further privilege. Raises ``PermissionDenied``.
     """
     registry = ctx.service(GuestManager).registry
     present = registry.config(vmid) if registry.exists(vmid) else None

@@ -1,4 +1,4 @@
-"""Tests whether backups can be restored: one backup on request, or one after a backup job."""
+"""Starts restore tests, either on request through the API or after a backup job."""
 
 from __future__ import annotations
 
@@ -61,7 +61,11 @@ async def restore_test(ctx: Context, p: RestoreTestParameters) -> Work:
 
 
 async def start_next_test(ctx: Context, storage: str, vmids: Collection[int]) -> None:
-    """Start a restore test of one backup: the newest one of the guest that was tested least recently."""
+    """Start a restore test for the guest in ``vmids`` that has gone longest without one.
+
+    The test uses that guest's newest backup on ``storage``. If the test can't start, the error is only
+    logged.
+    """
     try:
         volumes = await ctx.service(Storages).content(storage, None, ("backup",))
         if (backup := next_backup(volumes, vmids)) is not None:

@@ -47,11 +47,11 @@ from kvorum.store import Store
 from kvorum.tasks import TaskRunner
 
 _NOT_TOLD = frozenset({"vmid", "node", "stop"})
-"""The options that the command line in the first line of the task log does not show as ``--name value``."""
+"""The options that are not logged as ``--name value`` when the task log shows the ``vzdump`` command."""
 _FOR_ROOT = ("dumpdir", "script", "tmpdir", "job-id")
 _FOR_ADMINS = ("bwlimit", "ionice", "performance")
 _OF_THE_NODE = frozenset({"dumpdir", "exclude-path", "mailto", "script", "tmpdir"})
-"""The defaults that reveal details of the node. Only callers with Sys.Audit on the node see them."""
+"""The default options that reveal details of the node. Only callers with Sys.Audit on the node see them."""
 
 
 class VzdumpParameters(BackupParameters):
@@ -150,10 +150,13 @@ async def extract_config(ctx: Context, p: ExtractParameters) -> str:
 
 
 async def merged_options(ctx: Context, given: Mapping[str, object]) -> dict[str, object]:
-    """Returns the given options, with defaults from the storage, vzdump.conf and ``BUILT_IN`` for the rest.
+    """Returns the given options, completed with defaults.
 
-    Raises ``KvorumError`` if the given storage does not exist. A missing default storage is not an error,
-    because the backup may not need it.
+    A default comes from the first of these sources that has one: the storage (only for ``prune-backups``),
+    vzdump.conf, and ``BUILT_IN``.
+
+    Raises ``KvorumError`` if ``given`` names a storage that does not exist. A missing default storage is not
+    an error, because the backup may not need it.
     """
     configured = await asyncio.to_thread(ctx.service(DefaultsFile).read)
     found = {**BUILT_IN, "storage": DEFAULT_STORAGE, **configured}
@@ -167,9 +170,10 @@ async def merged_options(ctx: Context, given: Mapping[str, object]) -> dict[str,
 
 
 def _selected(ctx: Context, p: VzdumpParameters) -> list[int]:
-    """Returns the guests of this node to back up.
+    """Returns the ids of the guests that the request selects on this node.
 
-    A requested id that exists on no node is included too, so that its backup is reported as failed.
+    If the request lists an id that exists on no node, that id is included too, so that its backup is reported
+    as failed.
     """
     owner_of, here = owners(ctx.store.guests()), ctx.store.node
     chosen = [p.vmid is not None, p.pool is not None, bool(p.all) or p.exclude is not None]

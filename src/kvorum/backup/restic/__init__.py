@@ -1,7 +1,9 @@
-"""Writes the disks of a guest to a repository of restic, and reads them from there. Runs in the worker.
+"""Writes a guest's disks to a restic repository, and reads them back. Runs in the worker process.
 
-restic saves files, and skips those whose modification time has not changed. So each disk is presented to
-restic as many small files, the *pieces*, and the dirty bitmap decides which pieces get a new modification
-time. ``manifest`` makes that decision, ``filesystem`` provides the files, and ``writing`` and ``reading`` run
-restic.
+restic backs up files, and skips those whose modification time has not changed. So Kvorum presents each disk
+to restic as many small files, called *pieces*. QEMU's dirty bitmap shows which pieces have changed, and only
+these get a new modification time.
+
+``manifest`` chooses the modification times, ``filesystem`` provides the files, and ``writing`` and
+``reading`` run restic.
 """

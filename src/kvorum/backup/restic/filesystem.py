@@ -1,4 +1,7 @@
-"""Shows a backup to restic as a read-only FUSE file system. A piece is fetched only when restic reads it."""
+"""Presents a guest's disks and configuration to restic as files in a read-only FUSE file system.
+
+A piece of a disk is fetched from QEMU only when restic reads its file.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,8 @@ from kvorum.backup.errors import BackupError
 from kvorum.backup.restic.manifest import EMPTY, FILE, PIECES_PER_FOLDER, Manifest, Piece
 from kvorum.core.errors import KvorumError
 
-# An inode is computed from its kind, its disk and its number, so a large disk needs no table of files.
+# An inode number encodes the kind of file, the disk, and the file's number. So no table of files is needed,
+# even for a large disk.
 _ROOT, _TEXT, _DISK, _FOLDER, _PIECE = range(5)
 
 
@@ -34,8 +38,8 @@ def _parts(inode: int) -> tuple[int, int, int]:
 class BackupFiles(pyfuse3.Operations):
     """The FUSE file system with the files of one backup.
 
-    ``fetch`` reads a piece from the guest's disk. The future ``failure`` resolves to the first error that
-    ends the backup.
+    ``fetch`` is the function that reads a piece from the guest's disk. ``failure`` is a future whose result
+    is the first fatal error of the backup.
     """
 
     supports_dot_lookup = False
@@ -51,7 +55,7 @@ class BackupFiles(pyfuse3.Operations):
         self.failure: asyncio.Future[KvorumError] = asyncio.get_running_loop().create_future()
 
     def fail(self, error: KvorumError) -> None:
-        """Record an error that ends the backup, unless there is an earlier one."""
+        """Record a fatal error of the backup in ``failure``. Only the first error is kept."""
         if not self.failure.done():
             self.failure.set_result(error)
 

@@ -1,6 +1,6 @@
-"""Describes the files of a backup's snapshot, and decides which pieces must be read again. Pure.
+"""Describes the files in a backup's restic snapshot, and decides which pieces must be read again. Pure.
 
-**The manifest and the paths are a stored format.** A change needs a new ``VERSION``.
+**The manifest and the file paths are a stored format.** Any change to them needs a new ``VERSION``.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ VERSION = 1
 PIECE_BYTES = 4 << 20
 PIECES_PER_FOLDER = 1000
 EMPTY = 0
-"""The generation of a piece that has only zeros, and therefore no file."""
+"""The generation number that marks a piece as all zeros. Such a piece is not stored as a file."""
 SCRUB_CYCLE = 32
-"""The number of consecutive backups over which every unchanged piece is read back and checked once."""
+"""The number of backups that it takes to verify all unchanged pieces. Each backup reads back 1/32 of them."""
 _Name = Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9_.-]*\Z")]
 
 
 class Piece(NamedTuple):
-    """A part of a disk, at most ``PIECE_BYTES`` long, that restic sees as one file."""
+    """A part of a disk that restic sees as one file. It is at most ``PIECE_BYTES`` long."""
 
     device: str
     number: int
@@ -48,17 +48,20 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True):
 
     size: Annotated[int, msgspec.Meta(ge=0)]
     generations: list[int]
-    """For each piece, the generation of the last backup that read it from the disk, or ``EMPTY``."""
+    """The generation of each piece, or ``EMPTY`` for a piece without data.
+
+    A piece has the ``Manifest.generation`` of the last backup that read it from the disk.
+    """
 
 
 class Manifest(msgspec.Struct, frozen=True, kw_only=True):
-    """The description of a backup that is stored as manifest.json: its configuration files and its disks."""
+    """Describes a backup's configuration files and disks. It is stored in the snapshot as manifest.json."""
 
     version: int = VERSION
     generation: int
-    """The backup's sequence number: one more than that of the backup it builds on, or 1 if there is none.
+    """The backup's sequence number. It is 1 for a full backup, and rises by 1 with each incremental backup.
 
-    Pieces that this backup reads from the disks get this number as their files' modification time.
+    When this backup reads a piece from a disk, the piece's file gets this number as its modification time.
     """
     created: int
     configs: dict[_Name, str]
@@ -86,9 +89,10 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
             yield from (self.piece(device, at) for at, each in enumerate(disk.generations) if each != EMPTY)
 
     def to_read_back(self) -> Iterator[Piece]:
-        """Returns the pieces to verify: all new ones, and a rotating share of the unchanged ones.
+        """Yields the pieces to verify after the backup: all new ones, and some of the unchanged ones.
 
-        Unchanged pieces may have been damaged since they were written.
+        Unchanged pieces may have been damaged since they were written, so successive backups take turns
+        checking them (see ``SCRUB_CYCLE``).
         """
         for piece in self.pieces():
             if piece.generation == self.generation or (piece.number - self.generation) % SCRUB_CYCLE == 0:
@@ -101,7 +105,10 @@ class DiskState(NamedTuple):
     size: int
     allocated: Iterable[Extent]
     changed: Iterable[Extent] | None
-    """The extents that the guest has written since the base backup, or ``None`` without a dirty bitmap."""
+    """The ranges that the guest has written since the previous backup.
+
+    It is ``None`` if the disk has no dirty bitmap.
+    """
 
 
 class _Versioned(msgspec.Struct):
@@ -111,10 +118,10 @@ class _Versioned(msgspec.Struct):
 def following(
     base: Manifest | None, disks: Mapping[str, DiskState], configs: Mapping[str, str], created: int
 ) -> Manifest:
-    """Returns the manifest of a new backup that builds on ``base``.
+    """Returns the manifest of a new backup. ``base`` is the manifest of the previous backup, if it is usable.
 
-    A piece keeps its old generation only if the dirty bitmap shows that it is unchanged. A piece that is
-    changed or has no bitmap gets the new generation, or ``EMPTY`` if it has no data.
+    A piece keeps its old generation only if the disk's dirty bitmap shows that the piece is unchanged. Every
+    other piece gets the new generation, or ``EMPTY`` if it has no data.
     """
     generation = base.generation + 1 if base is not None else 1
     found = {}
@@ -143,7 +150,7 @@ def parse(text: bytes | str, name: str) -> Manifest:
 
 
 def _touched(extents: Iterable[Extent], size: int) -> bytearray:
-    """Returns for each piece whether an extent with data overlaps it."""
+    """Returns one byte for each piece of a disk: 1 if an extent with data overlaps the piece, else 0."""
     found = bytearray(_count(size))
     for extent in extents:
         if extent.data:

@@ -47,7 +47,7 @@ def look(snapshot: Snapshot) -> Content:
 
 
 def extract(job: Extract, snapshot: Snapshot, say: Say) -> Extracted:
-    """Restore the disks of a backup to the job's new disks. Raises ``KvorumError``."""
+    """Restore the disks of a backup to the target disks in ``job``. Raises ``KvorumError``."""
     with opened(snapshot, say) as backup, new_disks(job) as disks:
         pace = Pace(backup.manifest.size, job.rate_bytes_s, say)
         pace.skip(zero=backup.manifest.empty_bytes)
@@ -97,7 +97,7 @@ class MountedBackup:
             yield from (each.result() for each in ahead)
 
     def damaged(self, path: str, cause: str) -> DamagedArchive:
-        """Returns the error for a file that is unreadable or wrong."""
+        """Returns the error to raise if a file of the backup is unreadable or has the wrong content."""
         return DamagedArchive(
             f"can't read '{path}' of '{self._snapshot}': {cause}; examine the repository with "
             "'restic check --read-data'"
@@ -106,7 +106,8 @@ class MountedBackup:
     def _file(self, path: str, most: int = -1) -> bytes:
         file = self._folder / path
         try:
-            if file.resolve() != file:  # somebody else may have written the snapshot
+            # Follow no symbolic links, because somebody else may have written the snapshot.
+            if file.resolve() != file:
                 raise self.damaged(path, "it is a link")
             with file.open("rb") as content:
                 return content.read(most)
@@ -119,7 +120,7 @@ def opened(snapshot: Snapshot, say: Say) -> Iterator[MountedBackup]:
     """Mount a backup while the context is open. Raises ``KvorumError``."""
     repository = snapshot.repository
     place, waiting = mount_point(repository), LockWait(repository, say)
-    # restic would try for minutes to lock a read-only directory.
+    # Without --no-lock, restic would try for minutes to lock a repository in a read-only directory.
     is_read_only = repository.directory is not None and not os.access(repository.directory, os.W_OK)
     options = ("--no-lock",) if is_read_only else ()
     with contextlib.ExitStack() as stack:
@@ -129,14 +130,17 @@ def opened(snapshot: Snapshot, say: Say) -> Iterator[MountedBackup]:
             except RepositoryLocked as error:
                 waiting.wait(error)
                 continue
-            except ResticError:  # a full repository can't take a lock
+            except ResticError:  # a full repository has no space for a lock file
                 stack.enter_context(_mounted(repository, place, "--no-lock"))
             break
         yield MountedBackup(snapshot, place / "ids" / snapshot.id[:8])
 
 
 def mount_point(repository: Repository) -> Path:
-    """Returns a directory for a mount. All workers use the same one, each in its own mount namespace."""
+    """Returns the directory to use as a mount point, and creates it if necessary.
+
+    All workers can use the same directory, because each worker has its own mount namespace.
+    """
     place = Path(repository.folder, "mount")
     try:
         place.mkdir(0o700, parents=True, exist_ok=True)
@@ -146,7 +150,7 @@ def mount_point(repository: Repository) -> Path:
 
 
 class LockWait:
-    """Waits between the tries of a command that found the repository locked."""
+    """Waits before a restic command is retried, after the command has found the repository locked."""
 
     def __init__(self, repository: Repository, say: Say) -> None:
         self._repository = repository
@@ -155,7 +159,10 @@ class LockWait:
         self._tries = 0
 
     def wait(self, error: RepositoryLocked) -> None:
-        """Sleep until the next try, and remove stale locks. Raises ``error`` after ``LOCK_WAIT_S``."""
+        """Sleep until the next try, and remove stale locks.
+
+        Raises ``error`` instead if the waiting has already lasted longer than ``LOCK_WAIT_S``.
+        """
         if time.monotonic() > self._deadline:
             raise error
         if self._tries == 1:
@@ -181,7 +188,8 @@ def _mounted(repository: Repository, place: Path, *options: str) -> Iterator[Non
             yield
         finally:
             restic.send_signal(signal.SIGINT)  # restic then removes its lock
-            with contextlib.suppress(subprocess.TimeoutExpired):  # then it is killed with the worker
+            # If restic does not exit in time, it is killed later together with the worker.
+            with contextlib.suppress(subprocess.TimeoutExpired):
                 restic.communicate(timeout=END_S)
 
 
@@ -198,13 +206,19 @@ class _ServedDisk(nbd_server.ReadOnlyDisk):
         return ((end - first, piece.generation != EMPTY) for piece, first, end in self._parts(offset, length))
 
     def _parts(self, offset: int, length: int) -> Iterator[tuple[Piece, int, int]]:
-        """Yields each piece that overlaps a range, with the start and end of the overlap in that piece."""
+        """Yields (piece, start, end) for each piece that overlaps a range of the disk.
+
+        ``start`` and ``end`` are the offsets of the overlap within the piece.
+        """
         for piece in map(self._piece, range(offset // PIECE_BYTES, -(-(offset + length) // PIECE_BYTES))):
             yield piece, max(offset - piece.offset, 0), min(offset + length - piece.offset, piece.size)
 
 
 def _runs(data: bytes) -> Iterator[tuple[int, int]]:
-    """Yields the (start, end) of each range of non-zero clusters. Writing only these keeps a disk sparse."""
+    """Yields (start, end) for each range of non-zero clusters in ``data``.
+
+    A restore writes only these ranges, so that the new disk stays sparse.
+    """
     first = 0
     for at in range(0, len(data), CLUSTER_BYTES):
         if data.startswith(_ZEROS, at):

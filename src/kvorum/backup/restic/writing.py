@@ -1,7 +1,8 @@
-"""Writes a data snapshot from disks that are served over NBD, and reads it back. Blocks.
+"""Backs up disks from NBD exports to a restic snapshot, and reads the snapshot back to check it. Blocks.
 
-restic keeps a snapshot even if it could not read some files. So the snapshot does not count as a backup until
-the daemon has added its record (``storage/restic/catalog.py``).
+restic keeps a snapshot even if it could not read some files. So the snapshot alone does not count as a
+backup. After the check, the daemon adds a *record* to the repository, which marks the backup as complete
+(``storage/restic/catalog.py``).
 """
 
 from __future__ import annotations
@@ -32,7 +33,11 @@ from kvorum.storage.restic.repository import END_S, Repository, RepositoryLocked
 
 _UNREAD = -1
 _WARNED = 3
-"""restic's exit status for warnings: it skipped a file, or merely re-sent data the repository had lost."""
+"""restic's exit status for a backup that ended with warnings.
+
+A warning can mean that restic skipped a file. It can also be harmless: restic warns when it uploads data
+again because the repository has lost it.
+"""
 
 
 class _Summary(msgspec.Struct):
@@ -41,7 +46,10 @@ class _Summary(msgspec.Struct):
     snapshot_id: str
     data_added: int
     data_added_packed: int = 0
-    """The added bytes after compression. restic reports them from version 0.17 on."""
+    """The number of bytes added to the repository, after compression.
+
+    restic reports it since version 0.17.
+    """
     warned: bool = False
 
 
@@ -74,9 +82,12 @@ def save(job: Save, say: Say) -> Packed:
 class _Source:
     """Reads pieces from the guest's disks, and remembers their checksums.
 
-    QEMU is told to forget the empty pieces at once, and each other piece after it was read. The guest can
-    then overwrite them without a copy-before-write. Unchanged pieces stay readable, because restic asks for
-    them if the repository has lost their data.
+    During a backup, QEMU copies old data to a scratch file before the guest overwrites it. To avoid needless
+    copies, this class tells QEMU which pieces the backup no longer needs (``NbdClient.forget``). It reports
+    the empty pieces at the start, and any other piece after reading it.
+
+    Unchanged pieces are not reported at the start, because restic reads them too if the repository has lost
+    their data.
     """
 
     def __init__(self, manifest: Manifest, clients: Mapping[str, NbdClient], pace: Pace) -> None:
@@ -93,7 +104,10 @@ class _Source:
                 first = end
 
     def fetch(self, piece: Piece) -> bytes:
-        """Reads a piece and tells QEMU to forget it, so it can be fetched only once. Raises ``NbdError``."""
+        """Read a piece, and tell QEMU that the backup no longer needs it. Raises ``NbdError``.
+
+        Each piece can therefore be fetched only once.
+        """
         client = self._clients[piece.device]
         data = client.read(piece.offset, piece.size)
         client.forget(piece.offset, piece.size)
@@ -102,14 +116,14 @@ class _Source:
         return data
 
     def had(self, piece: Piece, data: bytes) -> bool:
-        """Returns whether ``data`` has the checksum that the piece had when ``fetch`` read it."""
+        """Returns whether ``data`` matches the checksum that ``fetch`` recorded for the piece."""
         return self._checksums[piece.device][piece.number] == zlib.crc32(data)
 
 
 def _base(job: Save, say: Say) -> Manifest | None:
     """Returns the manifest of the base backup, or ``None`` if the disks must be read in full.
 
-    The base is the backup at which the dirty bitmaps began to track changes.
+    The base backup is the guest's previous backup. The dirty bitmaps show what has changed since then.
     """
     if not job.base or not any(disk.bitmap for disk in job.disks):
         return None
@@ -132,11 +146,12 @@ async def _upload(job: Save, source: _Source, parent: str, say: Say) -> _Summary
 
 
 async def _run_restic(job: Save, files: BackupFiles, place: Path, parent: str) -> _Summary:
-    # Without --force, restic would choose a parent snapshot itself, and skip files by comparing with
-    # modification times that are unrelated to these disks.
+    # A full backup needs --force. Otherwise restic would choose a parent snapshot itself. That snapshot's
+    # modification times are unrelated to these disks, so restic could skip files that have changed.
     since = ("--parent", parent) if parent else ("--force",)
     restic = await asyncio.create_subprocess_exec(
-        # With cwd=, Python would wait for the child's chdir, and could not answer FUSE meanwhile.
+        # ``env`` changes into the FUSE mount. With ``cwd=``, Python would block until the child's chdir is
+        # done, and so could not answer the FUSE requests of that chdir.
         "env", f"--chdir={place}",
         "restic", "backup", "--json", "--quiet", "--ignore-inode", "--ignore-ctime", *since,
         "--tag", ",".join(job.tags), ".",

@@ -1,9 +1,9 @@
-"""Restores a VM while it runs. The VM starts at once, and reads data not yet restored from the backup.
+"""Restores a VM while it runs. The VM starts at once, and reads from the backup until its disks are restored.
 
-1. A worker serves the backup's disks over NBD.
+1. A worker process serves the backup's disks over NBD.
 2. QEMU starts with an empty overlay on top of each served disk. The VM's writes go to the overlays.
-3. QEMU mirrors each disk to its new volume. When all mirrors are in sync, the configuration is unlocked, and
-   QEMU switches to the volumes.
+3. QEMU mirrors each disk to its new volume.
+4. When all mirrors are in sync, the configuration is unlocked, and QEMU switches to the new volumes.
 
 Until the last step, the configuration has the lock ``create``. If the restore stops earlier for any reason,
 the VM is killed and removed, like every VM whose creation was interrupted (``Unfinished``). The backup is
@@ -88,7 +88,7 @@ class LiveRestore:
     async def _copy(self, place: Place) -> None:
         """Restore a disk completely before the VM starts. This is for disks that QEMU can't mirror.
 
-        Those are read-only disks, and small ones such as the EFI variables and the TPM's state.
+        QEMU can't mirror read-only disks, or the small disks with the EFI variables and the TPM's state.
         """
         volume = self._config.disks[place.key].volume
         assert volume is not None
@@ -112,13 +112,13 @@ class LiveRestore:
                 path = Path(folder, f"{place.key}.qcow2")
                 url = f"nbd+unix:///{quote(place.device)}?socket={quote(str(self._socket))}"
                 await images.overlay(path, url, "raw")
-                # If the node loses power, the VM is removed. So what it writes now need not be durable.
+                # The VM's writes need not be durable yet, because the VM is removed after a power failure.
                 options = {**config.disks[place.key].options, "format": "qcow2", "cache": "unsafe"}
                 over[place.key] = str(Disk(str(path), options))
             guest = await self._manager.starter.start(config.edit(over))
         guest.config = config
         self._manager.adopt(guest)
-        # If the VM shuts itself down, its QEMU must stay until the disks are restored.
+        # If the VM shuts itself down, its QEMU must keep running until the disks are restored.
         await guest.monitor.execute("set-action", {"shutdown": "pause"})
         await guest.resume()
         say(f"VM {guest.vmid} started from the backup; its disks are restored while it runs")

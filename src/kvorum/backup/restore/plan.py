@@ -1,7 +1,8 @@
-"""Plans a restored guest: its settings, and the destination of each disk in the archive. Pure.
+"""Plans the restore of a guest: its settings, and the destination of each disk in the archive. Pure.
 
-The configuration in an archive has a comment for each of the archive's disks:
-``#qmdump#map:scsi0:drive-scsi0:local-lvm:raw:`` (key, device, storage, format).
+The guest's configuration in an archive has one comment for each archived disk, such as
+``#qmdump#map:scsi0:drive-scsi0:local-lvm:raw:``. The last four fields are the drive's key, the device's name
+in the archive, the original storage, and the image format.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ class Place:
     device: str
     size_bytes: int
     storage: str
-    """The disk's original storage. Empty if it was on none."""
+    """The disk's original storage, or empty if the disk was not on a storage."""
     format: str
     disk: Disk
     """The drive as the backup's configuration defines it, with its options."""
@@ -45,7 +46,7 @@ class Plan:
     """The settings and disks of a guest that is to be restored. No volumes have been allocated yet."""
 
     settings: Mapping[str, str]
-    """All settings except for the drives that get volumes."""
+    """The guest's settings, without the drives for which the restore allocates new volumes."""
     places: tuple[Place, ...]
     cloudinit: Mapping[str, Disk]
     """The cloud-init drives. A restore generates them instead of reading them from the archive."""
@@ -74,9 +75,9 @@ def plan_of(
 ) -> Plan:
     """Returns the plan for restoring an archive as guest ``vmid``.
 
-    ``configs`` maps the archive's file names to their texts, and ``devices`` maps its disks' names to their
-    sizes in bytes. ``changes`` override settings of the backup. Raises ``BackupError`` if the archive
-    contains no VM configuration.
+    ``configs`` maps the name of each configuration file in the archive to its text. ``devices`` maps the name
+    of each disk to its size in bytes. ``changes`` has settings that override those in the backup. Raises
+    ``BackupError`` if the archive contains no VM configuration.
     """
     if CONFIG not in configs:
         raise BackupError(f"the archive has no '{CONFIG}', so it is not the backup of a VM")
@@ -116,8 +117,8 @@ def plan_of(
 def _places(config: GuestConfig, devices: Mapping[str, int]) -> tuple[Place, ...]:
     """Returns the original drive, storage and format of each disk in the archive.
 
-    They come from the ``qmdump#map`` comments. Without a comment, the drive is derived from the device's
-    name.
+    This information comes from the ``qmdump#map`` comments in the configuration. If a disk has no such
+    comment, its drive is derived from its device name: ``drive-scsi0`` gives ``scsi0``.
     """
     mapped = {match[2]: match for match in _MAP.finditer(config.document.description)}
     found = []
@@ -139,9 +140,10 @@ def _places(config: GuestConfig, devices: Mapping[str, int]) -> tuple[Place, ...
 
 
 def _without_data(key: str, disk: Disk, here: NodeResources) -> tuple[str, str]:
-    """Returns the new setting and a warning for a drive whose data is not in the archive.
+    """Decide how to restore a drive whose data is not in the archive, such as a CD drive.
 
-    An empty setting means that the drive is left out. The warning may be empty too.
+    Returns (the drive's new setting, a warning for the user). The setting is empty if the drive is left out.
+    The warning is empty if the drive stays as it was.
     """
     volume = disk.volume
     if disk.file == "none":
@@ -166,9 +168,9 @@ def _notes(config: GuestConfig) -> str:
 
 
 def _cards(config: GuestConfig, settings: Mapping[str, str], unique: bool, prefix: str) -> dict[str, str]:
-    """Returns the network cards with new MAC addresses if ``unique`` is set, else no cards.
+    """Returns the settings of the backup's network cards, each with a new MAC address.
 
-    Cards that the request overrides are left out.
+    The result is empty if ``unique`` is false. Cards that the restore request overrides are left out.
     """
     cards = {key: nic for key, nic in config.nics.items() if settings.get(key) == config.settings[key]}
     fresh = {key: str(nic.with_mac("")) for key, nic in cards.items()} if unique else {}

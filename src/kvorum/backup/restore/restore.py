@@ -1,7 +1,8 @@
 """Restores a guest: fills new volumes from the archive, then writes the configuration in one step.
 
-Until that write, a guest that is being overwritten is unchanged, and a new guest is only an empty, locked
-configuration. The new volumes are recorded in ``Unfinished``, so that they are removed after an interruption.
+If the restore overwrites an existing guest, that guest stays unchanged until the configuration is written. A
+new guest has only an empty, locked configuration until then. The new volumes are recorded in ``Unfinished``,
+so that they are removed if the restore is interrupted.
 """
 
 from __future__ import annotations
@@ -48,11 +49,11 @@ class Prepared:
     archive: Archive
     plan: Plan
     targets: Mapping[str, tuple[StorageKind, str]]
-    """The storage and the format for each drive, by its key."""
+    """Maps each drive's key to the storage and the image format of its new volume."""
 
     @property
     def storages(self) -> frozenset[str]:
-        """The storages on which volumes are made."""
+        """The storages on which the restore allocates volumes."""
         drives = {key: _cloudinit_storage(self.options, disk) for key, disk in self.plan.cloudinit.items()}
         return frozenset({kind.id for kind, _ in self.targets.values()} | {*drives.values()})
 
@@ -63,7 +64,10 @@ class Restores:
     def __init__(
         self, manager: GuestManager, storages: Storages, unfinished: Unfinished, scratch: Path
     ) -> None:
-        """``scratch`` is the directory for what a guest writes during a live restore."""
+        """Set up restores.
+
+        During a live restore, the guest's writes are kept in the directory ``scratch``.
+        """
         self._manager = manager
         self._scratch = scratch
         self._registry = manager.registry
@@ -94,11 +98,11 @@ class Restores:
         log: TaskLog,
         ha: HighAvailability | None = None,
     ) -> None:
-        """Restore the guest, and start it if requested (through ``ha`` if HA manages the guest).
+        """Restore the guest, and start it if requested. If HA manages the guest, ``ha`` starts it.
 
-        An error before the configuration is replaced leaves everything as it was. The firewall rules, the
-        pool and the start follow that step, so the guest stays restored if one of them fails. Raises
-        ``KvorumError``.
+        If an error occurs before the new configuration is written, everything stays as it was. Three steps
+        come later: restoring the firewall rules, adding the guest to its pool, and starting the guest. If one
+        of these fails, the guest stays restored. Raises ``KvorumError``.
         """
         options, vmid = prepared.options, prepared.options.vmid
         for remark in prepared.plan.remarks:
@@ -134,7 +138,10 @@ class Restores:
                 await self._manager.start(vmid, say=log.line)
 
     async def _check_place(self, options: RestoreOptions) -> GuestConfig | None:
-        """Returns the guest to overwrite, if any. Raises ``KvorumError`` if the VM id can't be used."""
+        """Check that the restore may use the VM id. Raises ``KvorumError``.
+
+        Returns the configuration of the guest that will be overwritten, or ``None`` if the id is free.
+        """
         vmid = options.vmid
         self._manager.check_quorum()
         for name, pool in read_users(self._registry.store).pools.items():
@@ -303,7 +310,8 @@ def _disk(place: Place, volume: VolumeId) -> Disk:
 def _restored(plan: Plan, made: Mapping[str, Disk], before: GuestConfig) -> GuestConfig:
     """Returns the restored guest's configuration.
 
-    Disks of an overwritten guest that the backup does not replace are kept as unused.
+    If the restore overwrites a guest, that guest may have disks for which the backup has no replacement.
+    These disks are kept as unused disks.
     """
     settings = {**plan.settings, **{key: str(disk) for key, disk in made.items()}}
     for key, disk in {**before.disks, **before.unused}.items():

@@ -26,17 +26,17 @@ from kvorum.interface import TaskLog
 AGENT_DEADLINE_S = 600.0
 READ_DEADLINE_S = 180.0
 SETTLE_S = 20.0
-"""Seconds for which a VM without an agent has to keep running after it has read enough."""
+"""How many seconds a VM without a guest agent must keep running after it has read ``LEAST_READ_BYTES``."""
 LEAST_READ_BYTES = 4 << 20
-"""A VM counts as booted when it has read this many bytes from its disks.
+"""The number of bytes that a VM must read from its disks to show that it has found an operating system.
 
-A boot loader that finds no operating system reads less, and every kernel is larger.
+A boot loader that finds no operating system reads less than this, and every kernel is larger.
 """
 _LOOK_EVERY_S = 1.0
 
 
 def free_memory() -> int:
-    """Returns the memory in bytes that this node has free."""
+    """Returns this node's available memory in bytes."""
     return int(psutil.virtual_memory().available)
 
 
@@ -48,9 +48,10 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class TestVms:
-    """Creates, boots and removes test VMs on this node. Each kind of test has its own instance.
+    """Creates, boots and removes test VMs on this node.
 
-    Each VM is recorded in ``folder`` before it is created, so that it is removed even if the daemon dies.
+    Tests of backups and tests of replicas each have their own instance of this class. Each VM is recorded in
+    ``folder`` before it is created, so that it is removed even if the daemon dies.
     """
 
     def __init__(self, manager: GuestManager, removal: Removal, folder: Path) -> None:
@@ -60,9 +61,10 @@ class TestVms:
         self.left = self._intents.left
 
     async def boot(self, vmid: int, name: str, make: Callable[[], Awaitable[None]], log: TaskLog) -> str:
-        """Creates a VM with ``make``, starts it, and returns a message with the evidence that it booted.
+        """Create a VM by calling ``make``, start the VM, and wait until it has booted.
 
-        The VM is removed in any case.
+        Returns a message that says how the boot was detected. The VM is always removed afterwards, even after
+        an error.
         """
         with self._intents.operation(str(vmid)) as intent:
             record = Record(vmid=vmid, name=name)
@@ -87,7 +89,7 @@ class TestVms:
 
 
 async def observe(manager: GuestManager, vmid: int) -> str:
-    """Waits until a VM that was just started has booted, and returns a message with the evidence.
+    """Wait until a newly started VM has booted, and return a message that says how the boot was detected.
 
     Raises ``BackupError`` if the VM does not boot.
     """
@@ -118,7 +120,10 @@ async def observe(manager: GuestManager, vmid: int) -> str:
 
 
 def _check_reads(manager: GuestManager, vmid: int, began: float) -> None:
-    """Raise ``BackupError`` after ``READ_DEADLINE_S``. Call this while a VM has read too little."""
+    """Raise ``BackupError`` if the VM has stopped, or was started more than ``READ_DEADLINE_S`` ago.
+
+    Call this only while the VM has read less than ``LEAST_READ_BYTES`` from its disks.
+    """
     if _check(manager, vmid, began) > READ_DEADLINE_S:
         raise BackupError(
             f"the VM started, but read less than {LEAST_READ_BYTES >> 20} MiB from its disks within "

@@ -1,6 +1,6 @@
-"""Defines test VMs, checks whether there is room for one, and selects the next backup to test. Pure.
+"""Isolates test VMs, checks that there is memory and space for one, and selects the next backup to test.
 
-The same rules apply to the VMs that test a replica.
+The rules for test VMs also apply to the VMs that test a replica. Pure.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from kvorum.guests.config.devices import boot_order
 from kvorum.storage import Volume, prune
 
 FIRST_ID, IDS = 999_990_000, 10_000
-"""The first id and the number of ids for test VMs. Users rarely choose ids this high."""
+"""The range of VM ids for test VMs, as its first id and its length. Users rarely choose ids this high."""
 RESERVE_BYTES = 1 << 30
 """The space that a test leaves free in the node's memory and on each storage."""
 _OUTSIDE = re.compile(
@@ -26,14 +26,18 @@ _EMPTY_DRIVE = "none,media=cdrom"
 
 
 def is_outside(key: str, value: str) -> bool:
-    """Returns whether a setting gives access to the host or network, or changes how the node treats a VM."""
+    """Returns whether a setting has effects outside the VM, so that a test VM must not have it.
+
+    Such a setting gives access to the host or the network (``hostpci0``, ``net0``), or changes how the node
+    treats the VM (``onboot``, ``protection``).
+    """
     return bool(_OUTSIDE.fullmatch(key)) or (key.startswith("serial") and value != "socket")
 
 
 def isolated(plan: Plan, name: str) -> Plan:
-    """Returns a copy of the plan for a test VM called ``name``, cut off from the host and the network.
+    """Returns a copy of a restore plan, changed to create an isolated test VM called ``name``.
 
-    The VM has no network cards, no devices or folders of the host, no CDs, and no hook script.
+    The test VM has no network cards, no devices or folders of the host, no CDs, and no hook script.
     """
     settings = {
         key: value for key, value in plan.settings.items() if not (key in _LEFT_OUT or is_outside(key, value))
@@ -52,19 +56,22 @@ def isolated(plan: Plan, name: str) -> Plan:
 
 
 def is_test_vm(vmid: int) -> bool:
-    """Returns whether a VM belongs to a restore test, by its id."""
+    """Returns whether a VM id is in the range for test VMs."""
     return FIRST_ID <= vmid < FIRST_ID + IDS
 
 
 def lacking_memory(config: GuestConfig, free: int) -> str:
-    """Returns why ``free`` bytes of memory are not enough for a test VM (empty if they are enough)."""
+    """Returns an error message if ``free`` bytes of memory are not enough for a test VM.
+
+    Returns an empty string if they are enough.
+    """
     if free >= (config.memory_mib << 20) + RESERVE_BYTES:
         return ""
     return f"the VM needs {config.memory_mib} MiB of memory, but this node has only {free >> 20} MiB free"
 
 
 def lacking(plan: Plan, storages: Mapping[str, str], free: Mapping[str, int], memory: int) -> str:
-    """Returns why there is not enough memory or disk space for a test VM (empty if there is enough).
+    """Returns an error message if the node lacks memory or disk space for a test VM, else an empty string.
 
     ``storages`` maps each drive key to its storage, and ``free`` maps each storage to its free bytes.
     ``memory`` is the node's free memory in bytes.
@@ -85,9 +92,9 @@ def lacking(plan: Plan, storages: Mapping[str, str], free: Mapping[str, int], me
 
 
 def next_backup(volumes: Iterable[Volume], vmids: Collection[int]) -> Volume | None:
-    """Returns the backup to test next: the newest one of the guest that was tested least recently.
+    """Returns the backup to test next, or ``None`` if no guest in ``vmids`` has a backup.
 
-    Only the guests in ``vmids`` are considered. Returns ``None`` if none of them has a backup.
+    This picks the guest in ``vmids`` that has gone longest without a test, and returns its newest backup.
     """
     newest: dict[int, Volume] = {}
     tested: dict[int, int] = {}

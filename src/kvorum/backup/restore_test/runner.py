@@ -53,7 +53,10 @@ class RestoreTests:
     async def run(
         self, prepared: Prepared, volume: VolumeId, *, rate_kib_s: int = 0, who: str, log: TaskLog
     ) -> None:
-        """Test a backup, and save the result on its storage. Raises ``KvorumError`` if the test fails."""
+        """Test a backup, and save the result on the backup's storage.
+
+        Raises ``KvorumError`` if the test fails.
+        """
         if self._turn.locked():
             log.line("another restore test is running on this node; waiting until it has ended")
         async with self._turn:
@@ -87,7 +90,7 @@ class RestoreTests:
             raise BackupError(f"not enough resources for a restore test: {why}")
 
     async def _boot(self, prepared: Prepared, rate_kib_s: int, who: str, log: TaskLog) -> str:
-        """Restores, boots and removes the test VM. Returns a message with the evidence that it booted."""
+        """Restore, boot and remove the test VM. Returns a message that says how the boot was detected."""
         return await self._vms.boot(
             prepared.options.vmid,
             prepared.plan.settings["name"],

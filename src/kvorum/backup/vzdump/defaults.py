@@ -62,7 +62,7 @@ _NO_DEFAULTS = frozenset({"all", "exclude", "pool", "stop"})
 
 
 class DefaultsFile:
-    """This node's vzdump.conf. It is read at every call."""
+    """Reads this node's vzdump.conf. Each method call reads the file again."""
 
     def __init__(self, etc: Path = Path("/etc")) -> None:
         self._file = etc / FILE
@@ -72,7 +72,7 @@ class DefaultsFile:
         return read_defaults(self._text())
 
     def ignored(self) -> list[str]:
-        """Returns a message for each line of the file that has no effect. Blocks."""
+        """Returns a message for each ignored line in the file. Blocks."""
         return ignored_lines(self._text())
 
     def _text(self) -> str:
@@ -85,7 +85,7 @@ class DefaultsFile:
 
 
 def ignored_lines(text: str) -> list[str]:
-    """Returns a message for each line of vzdump.conf that has no effect, such as a misspelled option."""
+    """Returns a message for each ignored line in vzdump.conf, such as a line with a misspelled option."""
     file, known = OptionsFile.parse(text), BackupDefaults.__annotations__
     found = [str(problem) for problem in file.problems]
     for name in file.values:

@@ -1,4 +1,4 @@
-"""Backs up one guest: its configuration, and its disks as they are at one moment."""
+"""Backs up one guest's configuration and a point-in-time copy of its disks."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ log = logging.getLogger(__name__)
 
 _NOT_KEPT = frozenset({"lock", "parent", "runningcpu", "runningmachine", "vmstate"})
 _LOW_PRIORITY = 7
-"""With this ``ionice`` or a higher one, a backup is paused while it slows down its guest."""
+"""The lowest ``ionice`` value at which a backup is throttled, that is, paused if it slows down its guest."""
 
 
 class GuestBackups:
@@ -165,7 +165,10 @@ class GuestBackups:
         await hold.has_to_start(False)
 
     def _content(self, point: PointInTime) -> tuple[dict[str, str], list[PackedDisk]]:
-        """Returns the configuration files (name to text) and the disks that go into a backup."""
+        """Returns the configuration files and the disks that go into a backup.
+
+        The configuration files are a mapping from file name to text.
+        """
         firewall = self._manager.store.read(f"firewall/{point.vmid}.fw")
         devices = {key: f"drive-{key}{'-backup' if key == 'tpmstate0' else ''}" for key in point.disks}
         configs = {CONFIG: self._text(point.config, devices)}

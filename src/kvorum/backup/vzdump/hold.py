@@ -1,8 +1,8 @@
-"""Locks guests during their backups, and cleans up after an interrupted one.
+"""Locks guests during their backups, and cleans up after an interrupted backup.
 
-During its backup, a guest has the lock ``backup``. A record on disk names the guest and the unfinished file,
-and says whether the guest was shut down. The record is written before each of these steps, so that they can
-be undone even if the daemon dies.
+A backup gives its guest the lock ``backup``, creates a partial file, and may shut the guest down. Each of
+these steps is noted in a record on the node's disk before it happens. So the steps can be undone even if the
+daemon dies.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
 
     vmid: int
     file: str
-    """The path of the archive until it is complete; empty if the backup is not a file."""
+    """The path of the partial archive (``.part``), or empty if the backup is not written to a file."""
     storage: str = ""
     """The storage that the backup goes to; empty for a backup to ``dumpdir``."""
     start: bool = False
@@ -52,7 +52,10 @@ class Hold:
 
 
 class Holds:
-    """Locks guests for their backups. Afterwards, unlocks and restarts them, and removes partial files."""
+    """Locks guests for their backups, and cleans up afterwards.
+
+    The clean-up unlocks the guest, restarts it if the backup has shut it down, and removes the partial file.
+    """
 
     def __init__(self, manager: GuestManager, storages: Storages, directory: Path) -> None:
         self._manager = manager
@@ -84,7 +87,7 @@ class Holds:
         return any(record.vmid == vmid for record in self._intents.under_way)
 
     async def finish(self) -> None:
-        """Clean up after backups that a crash of the daemon interrupted, or whose clean-up failed."""
+        """Clean up after earlier backups, if the daemon crashed during them or their clean-up failed."""
         await self._intents.finish(self._finish)
 
     async def _end(self, intent: Intent[Record]) -> None:
@@ -101,7 +104,8 @@ class Holds:
         if not record.file:
             return
         if record.storage in (entry.id for entry in self._storages.config().entries):
-            await self._storages.get(record.storage).activate()  # else the file seems to be missing
+            # On an unmounted storage, the file would seem to be gone already.
+            await self._storages.get(record.storage).activate()
         await asyncio.to_thread(programs.run, ("rm", "--force", "--", record.file), REMOVE_DEADLINE_S)
 
     async def _unlock(self, vmid: int) -> None:

@@ -26,7 +26,7 @@ LOG_DEADLINE_S = 10.0
 
 
 NOTED = Recipients()
-"""The default recipients: no ``mailto``, so the notification matchers decide who is notified."""
+"""The default recipients. They have no ``mailto``, so the notification matchers decide who is notified."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,7 +116,10 @@ class BackupJobs:
             self._turn.release()
 
     async def _one(self, vmid: int, options: BackupOptions, task_log: TaskLog, who: str) -> Result:
-        """Back up one guest. A ``KvorumError`` is logged and gives a failed ``Result`` instead of raising."""
+        """Back up one guest, and return the result.
+
+        A ``KvorumError`` is not raised. It is logged, and the result shows that the backup failed.
+        """
         log, began, target = InfoLog(task_log), time.monotonic(), None
         name, at, well = "", time.time(), False
         log.line(f"Starting Backup of VM {vmid} (qemu)")
@@ -155,12 +158,15 @@ class BackupJobs:
     async def _keep_log(
         self, target: Target | None, log: InfoLog, hook: HookScript, words: tuple[str, str]
     ) -> None:
-        """Write the guest's part of the log beside its backup. An error here only causes a warning."""
+        """Write the guest's part of the task log to the backup's log file, and run the hook ``log-end``.
+
+        An error in either step only causes a warning.
+        """
         if target is None:
             return
         text = "".join(f"{line}\n" for line in log.kept)
         try:
-            # A separate process writes the file, because it can be killed if the storage no longer answers.
+            # Write the file in a separate process, which can be killed if the storage no longer answers.
             await asyncio.to_thread(programs.run, ("tee", "--", str(target.log)), LOG_DEADLINE_S, text)
             await hook.run("log-end", *words, LOGFILE=str(target.log))
         except KvorumError as error:

@@ -1,4 +1,4 @@
-"""Sends notifications about backups, and updates the cluster's record of good backups."""
+"""Sends notifications about backups, and records each guest's last good backup in backup-state.json."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ log = logging.getLogger(__name__)
 
 
 class BackupNews:
-    """Records and announces the results of this node's backups. An error in doing so fails no backup."""
+    """Records the results of this node's backups, and sends notifications about them.
+
+    A backup does not fail just because its result can't be recorded or sent.
+    """
 
     def __init__(self, store: Store, notifier: Notifier, defaults: DefaultsFile) -> None:
         self._store = store
@@ -28,7 +31,10 @@ class BackupNews:
         self._defaults = defaults
 
     async def saved(self, vmid: int, began: float) -> None:
-        """Record a guest's successful backup in backup-state.json. ``began`` is its start in Unix seconds."""
+        """Record a guest's successful backup in backup-state.json.
+
+        ``began`` is the time at which the backup started, in Unix seconds.
+        """
 
         def plan() -> tuple[Sequence[Operation], Sequence[Expect], None]:
             file = self._store.read(FILE)
@@ -42,16 +48,23 @@ class BackupNews:
             log.warning("can't record the backup of VM %d in '%s': %s", vmid, FILE, error)
 
     async def not_started(self, job: Section, why: str) -> None:
-        """Send a backup job's recipients a notification that the job could not start."""
+        """Notify the recipients of a backup job that the job could not start.
+
+        ``why`` is the error message.
+        """
         try:
             defaults = await asyncio.to_thread(self._defaults.read)
-        except KvorumError:  # this may be why the job could not start
+        except KvorumError:  # an invalid vzdump.conf may be the reason why the job could not start
             defaults = {}
         recipients = Recipients.of({**defaults, **job.options, "job-id": job.id})
         await self.ended(recipients, [], f"vzdump --job-id {job.id}", why)
 
     async def ended(self, recipients: Recipients, results: Sequence[Result], command: str, why: str) -> None:
-        """Notify the recipients that a job has ended. ``why`` is the job's own error, if it failed."""
+        """Notify the recipients that a job has ended.
+
+        ``why`` is the error message if the job as a whole failed, else empty. The failures of individual
+        guests are in ``results``.
+        """
         told = event(results, command, self._store.node, recipients.job_id, why)
         way = recipients.way(told.severity == "error")
         if way == "mail":

@@ -10,7 +10,10 @@ from kvorum.notifications import Event
 from kvorum.notifications.handlebars import HELPERS
 
 MOST_LINES = 4000
-"""The maximum number of log lines in a notification, for all guests together."""
+"""The limit for the log lines in a notification.
+
+The guests of a job share this limit equally, but each guest may have at least 20 lines.
+"""
 Way = Literal["mail", "matchers", "nowhere"]
 
 
@@ -40,14 +43,18 @@ class Recipients:
 
     @classmethod
     def of(cls, merged: Mapping[str, object]) -> Recipients:
-        """Builds the recipients from a job's options, which are named as in vzdump.conf."""
+        """Build the recipients from a job's options. The keys of ``merged`` are the names in vzdump.conf."""
         mailto = str(merged.get("mailto") or "").replace(";", ",").replace(",", " ").split()
         only_failures = merged.get("mailnotification") == "failure"
         mode = str(merged.get("notification-mode") or "auto")
         return cls(tuple(mailto), only_failures, mode, str(merged.get("job-id") or ""))
 
     def way(self, failed: bool) -> Way:
-        """Returns how to notify the recipients. ``mailnotification`` applies only to mails to ``mailto``."""
+        """Returns how to send the notification: by mail to ``mailto``, through the matchers, or not at all.
+
+        With ``mailnotification: failure``, a successful job sends no mail to ``mailto``. That option does not
+        affect the notification matchers.
+        """
         if self.mode == "none":
             return "nowhere"
         if self.mode == "notification-system" or (self.mode != "legacy-sendmail" and not self.mailto):
@@ -101,7 +108,10 @@ def _table(results: Sequence[Result]) -> str:
 
 
 def _shortened(lines: Sequence[str], most: int) -> list[str]:
-    """Shortens a log to ``most`` lines by replacing its middle with a note on the omitted lines."""
+    """Returns at most ``most`` lines of a log, from its start and its end.
+
+    If lines are left out, an extra line in the middle says how many.
+    """
     if len(lines) <= most:
         return list(lines)
     left_out = len(lines) - most

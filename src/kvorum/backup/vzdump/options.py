@@ -1,4 +1,4 @@
-"""Defines the options of a backup job, after the defaults of the node and the storage were added. Pure."""
+"""Defines the final options of a backup job, which include the node's and the storage's defaults. Pure."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class BackupOptions:
     notes_template: str
     protected: bool
     rules: Mapping[str, int]
-    """The retention rules for the guest's backups. Empty if all are kept."""
+    """The retention rules for the guest's backups. Empty if all backups are kept."""
 
     @classmethod
     def of(cls, merged: Mapping[str, object], processors: int) -> BackupOptions:
@@ -78,7 +78,10 @@ def check_template(template: str) -> None:
 
 
 def notes(template: str, values: Mapping[str, str]) -> str:
-    r"""Returns the notes of a backup. ``\n`` is a line break, and ``\\`` a backslash."""
+    r"""Returns a backup's notes, made by filling in a template's variables with ``values``.
+
+    In the template, ``\n`` stands for a line break, and ``\\`` for a backslash.
+    """
     text = re.sub(r"\\(.)", lambda match: "\n" if match[1] == "n" else match[1], template)
     return _VARIABLE.sub(lambda match: values.get(match[1], match[0]), text)
 

@@ -1,4 +1,4 @@
-"""Formats the lines of a backup's log, in the vzdump format that monitoring programs parse. Pure."""
+"""Writes the lines of a backup's log, in the vzdump format that monitoring programs parse."""
 
 from __future__ import annotations
 
@@ -64,7 +64,11 @@ class ProgressLines:
         self._began = self._last = self.clock()
 
     def said(self, progress: Progress | Notice) -> None:
-        """Handle a report of the worker: log a notice, or update the progress and log it at intervals."""
+        """Handle a report from the worker.
+
+        A notice is logged at once. A progress report updates the task's progress, and is logged at most every
+        ``SAY_EVERY_S`` seconds.
+        """
         if isinstance(progress, Notice):
             self.log.line(progress.text)
             return
@@ -99,7 +103,7 @@ class ProgressLines:
 
 
 def size(count: float) -> str:
-    """Returns a size with one decimal, such as ``13.4 GiB``. Bytes have no decimal."""
+    """Returns a number of bytes as text with a unit, such as ``13.4 GiB`` or ``512 B``."""
     for unit in ("B", "KiB", "MiB", "GiB"):
         if count < 1024:
             return f"{count:.0f} B" if unit == "B" else f"{count:.1f} {unit}"

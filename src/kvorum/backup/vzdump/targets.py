@@ -1,4 +1,4 @@
-"""The destinations of a backup: a file, or a restic repository."""
+"""Defines the two kinds of destination for a backup: a file and a restic repository."""
 
 from __future__ import annotations
 
@@ -28,23 +28,32 @@ class Target(ABC):
     name: str
     """The backup's path, or its volume id if the backup is not a file."""
     log: Path
-    """The file with the guest's part of the log."""
+    """The backup's log file, which gets the guest's part of the task log."""
     unfinished: str = ""
     """The file to remove after an interruption."""
     tracker: str = ""
-    """The prefix of the dirty bitmaps' names if the target is incremental, else empty."""
+    """The name prefix of the dirty bitmaps for incremental backups.
+
+    Empty if the target takes full backups.
+    """
     base: str = ""
-    """The id of the last backup's point in time, if the target is incremental."""
+    """The id of the point in time that the guest's previous backup copied.
+
+    Only incremental backups use it.
+    """
 
     @abstractmethod
     def job(self, point: str, configs: dict[str, str], disks: list[Disk]) -> Pack | Save:
-        """Returns the job with which the worker writes these configurations and disks to this target."""
+        """Returns the worker job that writes the given configuration files and disks to this target."""
 
     @abstractmethod
     async def complete(self, point: str, packed: Packed, notes: str) -> None:
-        """Finish the written backup, and set its notes and protection. Raises ``KvorumError``."""
+        """Finish a backup after its data is written, and set its notes and protection.
 
-    async def failed(self, error: KvorumError, log: TaskLog) -> None:  # noqa: B027  # ``unfinished`` may do
+        Raises ``KvorumError``.
+        """
+
+    async def failed(self, error: KvorumError, log: TaskLog) -> None:  # noqa: B027  # optional to override
         """Clean up after the worker has failed."""
 
 
@@ -140,7 +149,8 @@ async def _in_repository(kind: ResticStorage, vmid: int, volume: VolumeId, optio
         options=options,
         name=str(volume),
         log=Path(kind.repository.folder, f"qemu-{vmid}.log"),
-        tracker=f"backup-{kind.id.replace('.', '+')}",  # a dot ends the name of a tracker
+        # A dirty bitmap is named TRACKER.POINT, so the tracker must not contain a dot.
+        tracker=f"backup-{kind.id.replace('.', '+')}",
         base=last.state.key if last is not None else "",
         base_snapshot=last.snapshot.id if last is not None else "",
         kind=kind,

@@ -1,9 +1,11 @@
 """Pauses a backup while it slows down a guest that is busy with writing.
 
-I/O priorities are not enough: the guest's own QEMU reads the disks for the backup, and most I/O schedulers
-ignore priorities. So the guest's write rate is measured while the worker runs and while the worker is paused,
-and the more the backup slows the guest down, the longer the pauses get. ``Throttle`` calculates the pauses,
-and does no I/O.
+I/O priorities are not enough, because the guest's own QEMU reads the disks for the backup, and most I/O
+schedulers ignore priorities. So this module pauses the backup's worker process from time to time, and
+compares the guest's write rate during and between the pauses. The more the backup slows the guest down, the
+longer the pauses get.
+
+``Throttle`` calculates the pauses without doing any I/O, and ``regulate`` carries them out.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ from kvorum.guests.point_in_time import PointInTime
 from kvorum.guests.qemu.qmp import Monitor
 
 WORK_S = 0.2
-"""The worker runs for this long between two decisions of the throttle."""
+"""The length of a work period in seconds. After each period, the throttle decides whether to pause."""
 BUSY = 0.2
 """A guest counts as busy if it spends at least this fraction of the time on writes and flushes.
 
@@ -29,16 +31,21 @@ A less busy guest has idle time in which to catch up, so the backup is not pause
 ALLOWED_LOSS = 0.05
 LONGEST_PAUSE_S = 14 * WORK_S
 PROBE_EVERY = 25
-"""After this many periods without a pause, the worker is paused to measure a busy guest's speed again."""
+"""The number of work periods after which the worker gets a trial pause, if it has had no other pause.
+
+The trial pause measures how fast the guest writes without the backup. Only periods in which the guest is busy
+are counted.
+"""
 MOST_PAUSED_S = 1800.0
 MOST_SCRATCH_BYTES = 1 << 30
-"""The size of the copy-before-write scratch data at which pausing stops.
+"""The size of the scratch files at which the backup stops pausing.
 
-Pausing also stops after ``MOST_PAUSED_S`` in total. From then on, finishing the backup matters more than the
-guest's speed.
+The scratch files hold the old content of blocks that the guest has overwritten during the backup. The backup
+also stops pausing once its pauses add up to ``MOST_PAUSED_S``. Beyond either limit, finishing the backup
+matters more than the guest's speed.
 """
 _MEMORY = 0.8
-"""The weight of earlier measurements against the newest one."""
+"""The factor by which earlier measurements of the write rate are multiplied when a new one is added."""
 
 
 class Writes(NamedTuple):
@@ -50,7 +57,10 @@ class Writes(NamedTuple):
 
 
 class Throttle:
-    """Decides how long to pause. Call ``pause_s`` after each period of work, and ``paused`` after a pause."""
+    """Decides how long to pause the backup's worker.
+
+    Call ``pause_s`` after each work period, and ``paused`` after each pause.
+    """
 
     def __init__(self) -> None:
         self.paused_s = 0.0
@@ -60,7 +70,7 @@ class Throttle:
     def pause_s(self, beside: Writes, scratch_bytes: int) -> float:
         """Returns how many seconds to pause the worker now, or 0 for no pause.
 
-        ``beside`` describes the guest's writes during the period in which the worker just ran.
+        ``beside`` describes the guest's writes during the work period that has just ended.
         """
         is_urgent = self.paused_s >= MOST_PAUSED_S or scratch_bytes >= MOST_SCRATCH_BYTES
         if is_urgent or beside.busy_s < BUSY * beside.seconds:
@@ -80,7 +90,10 @@ class Throttle:
 
 
 async def regulate(throttle: Throttle, monitor: Monitor, worker: int, point: PointInTime) -> None:
-    """Pause and resume the worker's process group until this is cancelled, or QEMU or the worker is gone."""
+    """Pause and resume the worker's process group as ``throttle`` decides.
+
+    This runs until it is cancelled, or until QEMU or the worker has exited.
+    """
     with contextlib.suppress(GuestError, ProcessLookupError):
         while True:
             beside = await _writes(monitor, WORK_S)

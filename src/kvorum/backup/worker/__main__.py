@@ -1,7 +1,7 @@
 """Runs the worker, which reads one job from standard input and writes reports to standard output.
 
-The worker ends with its parent: when standard input closes, the worker kills its process group, including the
-programs that it has started.
+The worker exits together with its parent. When standard input closes, the worker kills its own process group,
+which includes the programs that it has started.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ def _do(job: Job) -> Report:
         case Pack():
             return packing.pack(job, _say)
         case Save():
-            from kvorum.backup.restic import writing  # FUSE takes long to load
+            from kvorum.backup.restic import writing  # imported late, because pyfuse3 is slow to load
 
             return writing.save(job, _say)
 

@@ -1,4 +1,7 @@
-"""Carries out the worker's jobs that read archives. Blocks, and raises ``BackupError``."""
+"""Carries out the worker jobs ``Inspect`` and ``Extract`` for VMA archives.
+
+The functions block, and raise ``BackupError``.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,7 @@ def look(path: str) -> Content:
 
 
 def extract(job: Extract, path: str, say: Say) -> Extracted:
-    """Restore an archive's disks to the job's new disks."""
+    """Restore an archive's disks to the target disks in ``job``."""
     with opened(path) as archive, new_disks(job) as clients:
         devices = archive.header.devices
         targets = {each.number: clients[each.name] for each in devices if each.name in clients}
@@ -77,7 +80,7 @@ class NewDisk:
             raise NbdError(f"the disk '{path}' can't be opened: {error.strerror}", path) from error
 
     def write(self, offset: int, data: memoryview) -> None:
-        """Write data at an offset. A write error may not be raised until ``flush`` is called."""
+        """Write data at an offset. If the write fails, the error may surface only in a later ``flush``."""
         self._writer.write_behind(offset, data)
         self._writeback.add(len(data))
 
@@ -93,14 +96,14 @@ class NewDisk:
 
 @contextlib.contextmanager
 def opened(path: str) -> Iterator[ArchiveReader]:
-    """Open an archive for reading. The messages of its errors include the archive's path."""
+    """Open an archive for reading. Error messages from reading it include the archive's path."""
     with named_errors(path), Path(path).open("rb") as file, unpacked(file) as stream:
         yield ArchiveReader(stream)
 
 
 @contextlib.contextmanager
 def named_errors(path: str) -> Iterator[None]:
-    """Add the archive's path to the messages of errors that concern the archive."""
+    """Catch errors about an archive, and raise them again with the archive's path in the message."""
     try:
         yield
     except OSError as error:
@@ -112,7 +115,7 @@ def named_errors(path: str) -> Iterator[None]:
 
 
 class Pace:
-    """Limits the rate, and reports the progress at intervals."""
+    """Limits the data rate of a backup or restore, and reports its progress at intervals."""
 
     def __init__(self, total: int, rate_bytes_s: int, say: Say) -> None:
         self.total = total
@@ -125,7 +128,7 @@ class Pace:
         self._began = self._said = time.monotonic()
 
     def skip(self, *, zero: int, reused: int = 0) -> None:
-        """Record bytes that need not be read."""
+        """Count bytes as done without reading them, because they are zeros or unchanged (``reused``)."""
         self._done += zero + reused
         self.zero += zero
         self._reused += reused
@@ -133,7 +136,7 @@ class Pace:
     def step(self, size: int, zero: int) -> None:
         """Count ``size`` processed bytes, and sleep if the rate limit is exceeded.
 
-        ``zero`` of these bytes are zeros, which don't count towards the limit.
+        ``zero`` says how many of these bytes are zeros. Zeros don't count towards the limit.
         """
         self._done, self.zero, self._data = self._done + size, self.zero + zero, self._data + size - zero
         now = time.monotonic()

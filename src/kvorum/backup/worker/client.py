@@ -1,4 +1,4 @@
-"""Starts the worker, and ends it together with all processes that it has started."""
+"""Runs jobs in a worker process. After each job, the worker and all its child processes are killed."""
 
 from __future__ import annotations
 
@@ -36,13 +36,13 @@ LOOK_DEADLINE_S = 30.0
 END_S = 5.0
 _ENVIRONMENT = {
     "LC_ALL": "C",
-    # glibc keeps freed memory for the next part of an archive. Otherwise it returns each part to the kernel,
-    # which must fill new memory with zeros. mallopt(3) explains these variables.
+    # Make glibc keep freed memory, and reuse it for the next extent of an archive. By default, glibc returns
+    # the memory to the kernel, which must then zero new pages for every extent. See mallopt(3).
     "MALLOC_MMAP_THRESHOLD_": str(32 << 20),
     "MALLOC_TRIM_THRESHOLD_": str(128 << 20),
 }
 _MOST_LINE_BYTES = 64 << 20
-"""The limit for a line from the worker. One line may contain all configurations of an archive."""
+"""The size limit for a line from the worker. One line may hold all configuration files of an archive."""
 OnReport = Callable[[Progress | Notice], None]
 R = TypeVar("R", Content, Extracted, Packed, Serving)
 
@@ -59,14 +59,15 @@ async def look(archive: Archive) -> Content:
 
 
 async def extract(job: Extract, said: OnReport) -> Extracted:
-    """Have a worker restore an archive's disks to the job's new disks. Raises ``BackupError``."""
+    """Have a worker restore an archive's disks to the target disks in ``job``. Raises ``BackupError``."""
     return await _run(job, Extracted, said)
 
 
 async def pack(job: Pack | Save, said: OnReport, started: Callable[[int], Awaitable[None]]) -> Packed:
-    """Write an archive. Raises ``BackupError``, and ``NbdError`` if a disk can't be read.
+    """Have a worker write a backup to an archive or a restic repository.
 
-    ``started`` is called with the worker's pid before the worker gets its job.
+    ``started`` is called with the worker's pid before the worker gets its job. Raises ``NbdError`` if a disk
+    can't be read, and ``BackupError`` for other failures.
     """
     async with _worker(job) as process:
         await started(process.pid)
@@ -107,7 +108,8 @@ async def _worker(job: Job) -> AsyncIterator[asyncio.subprocess.Process]:
     """Start a worker, and kill it with its children at the end of the context."""
     process = await asyncio.create_subprocess_exec(
         *_isolation(job),
-        *("setpriv", "--pdeathsig=CONT"),  # a paused worker could not notice the end of the daemon
+        # If the daemon dies while the worker is paused, resume the worker so that it notices and exits.
+        *("setpriv", "--pdeathsig=CONT"),
         sys.executable,
         "-m",
         "kvorum.backup.worker",
@@ -123,16 +125,16 @@ async def _worker(job: Job) -> AsyncIterator[asyncio.subprocess.Process]:
         with contextlib.suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
         with contextlib.suppress(TimeoutError):
-            # A process that is blocked by a dead storage can't end before the storage returns.
+            # Limit the wait: a process that hangs on a storage can't exit until the storage answers again.
             async with asyncio.timeout(END_S):
                 await process.wait()
 
 
 def _isolation(job: Job) -> tuple[str, ...]:
-    """Returns the command prefix that runs a restic job in its own mount namespace; empty for other jobs.
+    """Returns the command prefix that gives a worker its own mount namespace.
 
-    No process outside the namespace sees the mounted guest data, and the mounts vanish however the worker
-    ends.
+    Only jobs that use restic need a namespace, so the prefix is empty for other jobs. The namespace hides the
+    mounted guest data from other processes. Its mounts vanish when the worker ends, even after a crash.
     """
     if not isinstance(job, Save) and isinstance(job.archive, str):
         return ()

@@ -45,9 +45,10 @@ class Inspect(msgspec.Struct, frozen=True, kw_only=True, tag="look"):
 
 
 class Extract(msgspec.Struct, frozen=True, kw_only=True, tag="extract"):
-    """The job of restoring an archive's disks to new disks, which must read as zeros.
+    """The job of restoring an archive's disks to new disks.
 
-    Disks of the archive that are not in ``disks`` are skipped.
+    The new disks must contain only zeros, because the job does not write the archive's zero blocks. A disk in
+    the archive is skipped if ``disks`` has no target for it.
     """
 
     archive: Archive
@@ -56,7 +57,10 @@ class Extract(msgspec.Struct, frozen=True, kw_only=True, tag="extract"):
 
 
 class Serve(msgspec.Struct, frozen=True, kw_only=True, tag="serve"):
-    """Serve an archive's disks by NBD until the worker is ended. Each export has the name of its device."""
+    """The job of serving an archive's disks over NBD until the worker is killed.
+
+    Each export is named after the disk's device name in the archive.
+    """
 
     archive: Archive
     socket: str
@@ -72,25 +76,28 @@ class _Writing(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Pack(_Writing, frozen=True, kw_only=True, tag="pack"):
-    """Write an archive, read it back to check it, and rename it to its final name."""
+    """The job of writing a VMA archive, reading it back to check it, and giving it its final name."""
 
     archive: str
     compress: Literal["", "zst", "gz", "lzo"] = "zst"
 
     @property
     def unfinished(self) -> str:
-        """The path of the file until it is complete."""
+        """The path that the archive has while it is being written."""
         return f"{self.archive}.part"
 
 
 class Save(_Writing, frozen=True, kw_only=True, tag="save"):
-    """Write a data snapshot to a repository, and read it back to check it."""
+    """The job of writing a backup's data to a restic snapshot, and reading it back to check it."""
 
     repository: Repository
     volume: str
     tags: list[str]
     base: str = ""
-    """The id of the last backup's restic snapshot. The dirty bitmaps show the changes since that backup."""
+    """The restic snapshot id of the guest's previous backup.
+
+    The dirty bitmaps show the changes since then.
+    """
 
 
 Job = Inspect | Extract | Serve | Pack | Save
@@ -104,7 +111,7 @@ class Content(msgspec.Struct, frozen=True, kw_only=True, tag="content"):
     """The disks' names with their sizes in bytes."""
     created: int
     random_access: bool = False
-    """Whether ``Serve`` can probably serve the archive."""
+    """Whether the backup seems to allow random access, which the job ``Serve`` needs."""
 
 
 class Progress(msgspec.Struct, frozen=True, kw_only=True, tag="progress"):
@@ -115,7 +122,7 @@ class Progress(msgspec.Struct, frozen=True, kw_only=True, tag="progress"):
     zero: int = 0
     """The number of processed bytes that are zeros."""
     reused: int = 0
-    """The number of bytes that the backup skipped because they have not changed since the last one."""
+    """The number of bytes that were skipped because they have not changed since the previous backup."""
 
 
 class Notice(msgspec.Struct, frozen=True, kw_only=True, tag="notice"):
@@ -130,11 +137,14 @@ class Extracted(msgspec.Struct, frozen=True, kw_only=True, tag="extracted"):
     total: int
     zero: int
     missing: dict[str, int]
-    """Maps each incomplete disk to the number of bytes that the archive lacks. These become zeros."""
+    """Maps each incomplete disk to the number of its bytes that are missing from the archive.
+
+    The missing bytes are restored as zeros.
+    """
 
 
 class Serving(msgspec.Struct, frozen=True, kw_only=True, tag="serving"):
-    """The report that the NBD server of a ``Serve`` job accepts connections."""
+    """Reports that the NBD server of a ``Serve`` job is ready for connections."""
 
 
 class Packed(msgspec.Struct, frozen=True, kw_only=True, tag="packed"):

@@ -1,4 +1,7 @@
-"""Serves read-only disks by NBD, each connection in a thread. The constants are from doc/proto.md of NBD."""
+"""Serves read-only disks over NBD, with one thread for each connection.
+
+The protocol's constants are from the NBD project's doc/proto.md.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +43,10 @@ class ReadOnlyDisk(ABC):
 
     @abstractmethod
     def ranges(self, offset: int, length: int) -> Iterable[tuple[int, bool]]:
-        """Split a range into consecutive parts, each as (length, whether it has data rather than zeros)."""
+        """Split a range into consecutive parts with data and parts of zeros.
+
+        Each part is a pair of its length and a flag, which is true for data.
+        """
 
 
 class _Refused(Exception):
@@ -68,7 +74,10 @@ class _Session:
         self._structured = False
 
     def negotiate(self) -> ReadOnlyDisk | None:
-        """Returns the disk that the client has chosen, or ``None`` if it has chosen none."""
+        """Carry out the NBD handshake, and return the disk that the client has chosen.
+
+        Returns ``None`` if the client aborts the handshake.
+        """
         self._connection.sendall(b"NBDMAGICIHAVEOPT" + struct.pack(">H", _FIXED_NEWSTYLE | _NO_ZEROES))
         self._receive(4)
         while True:
@@ -151,6 +160,6 @@ class _Session:
 
 
 def _name(data: bytes) -> str:
-    """Returns the export's name at the start of an option's data."""
+    """Returns the export name with which the data of an NBD handshake option begins."""
     length = int.from_bytes(data[:4], "big")
     return data[4 : 4 + length].decode(errors="replace")

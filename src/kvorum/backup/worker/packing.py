@@ -1,7 +1,7 @@
 """Writes an archive from disks that are served over NBD, and reads it back to check it. Blocks.
 
-Until the file is complete, its name ends with ``.part``, because other programs treat any file that is named
-like a backup as a backup.
+Until the file is complete, its name ends with ``.part``. Other programs recognize backups by their names, and
+would otherwise mistake the partial file for a backup.
 """
 
 from __future__ import annotations
@@ -30,7 +30,10 @@ _READ_BYTES = 16 * CLUSTER_BYTES
 
 
 def pack(job: Pack, say: Say) -> Packed:
-    """Write the archive. Raises ``BackupError`` or ``NbdError`` after removing the unfinished file."""
+    """Write the archive, and read it back to check it.
+
+    After a failure, this removes the partial file, and raises ``BackupError`` or ``NbdError``.
+    """
     yield_to_guests(job.ionice)
     unfinished, archive = Path(job.unfinished), Path(job.archive)
     try:
@@ -40,7 +43,7 @@ def pack(job: Pack, say: Say) -> Packed:
                 pace = _write(job, clients, file, say)
                 file.flush()
                 os.fsync(file.fileno())
-                # This makes the check read the data from the disk.
+                # Drop the file from the page cache, so that ``_read_back`` reads it from the disk.
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
         _read_back(unfinished)
         size = unfinished.stat().st_size
@@ -78,7 +81,7 @@ def _write(job: Pack, clients: list[NbdClient], file: BinaryIO, say: Say) -> Pac
 
 
 class _Parts:
-    """Writes the parts of the archive, and starts their writeback early."""
+    """Writes the header and the extents of an archive, and has the kernel write them to disk early."""
 
     def __init__(self, packed: PartWriter, writeback: Writeback) -> None:
         self._packed = packed
@@ -99,10 +102,11 @@ def _write_disk(number: int, client: NbdClient, extents: ExtentWriter, parts: Pa
 
 
 def _clusters(client: NbdClient) -> Iterator[bytes | None]:
-    """Yield every cluster of a disk in order, or ``None`` where the disk reports that it has no data.
+    """Yield the data of each cluster of a disk in order, or ``None`` if QEMU reports the cluster as empty.
 
-    QEMU is told to forget the empty ranges at once, and each other range after it was read. The guest can
-    then overwrite them without a copy-before-write.
+    During a backup, QEMU copies old data to a scratch file before the guest overwrites it. To avoid needless
+    copies, this function tells QEMU which ranges the backup no longer needs (``NbdClient.forget``). It
+    reports the empty ranges at the start, and every other range after reading it.
     """
     at = 0
     for first, end in _parts_with_data(client):
@@ -116,9 +120,9 @@ def _clusters(client: NbdClient) -> Iterator[bytes | None]:
 
 
 def _parts_with_data(client: NbdClient) -> list[tuple[int, int]]:
-    """Returns the (start, end) offsets of the ranges with data, rounded outwards to whole clusters.
+    """Returns the (start, end) offsets of a disk's ranges with data, rounded outwards to whole clusters.
 
-    Also tells QEMU to forget the empty ranges between them.
+    Also tells QEMU that the backup does not need the empty ranges (``NbdClient.forget``).
     """
     parts: list[tuple[int, int]] = []
     for extent in client.extents():
@@ -147,5 +151,5 @@ def _read_back(path: Path) -> None:
 
 
 def _private(path: Path) -> BinaryIO:
-    """Open a new file that only root can read, because a backup has the guest's secrets."""
+    """Open a new file that only root can read, because a backup contains the guest's secrets."""
     return os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600), "wb")

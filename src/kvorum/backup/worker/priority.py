@@ -39,12 +39,14 @@ def yield_to_guests(ionice: int) -> None:
 
 
 def _shorten_slices() -> None:
-    """Shorten this thread's time slice, so that a guest that wakes up need not wait milliseconds for a CPU.
+    """Shorten this thread's time slice, so that a guest need not wait milliseconds for a CPU.
 
-    A guest wakes up at the end of each disk access. Linux 6.12 and later let the running thread finish its
-    slice first, however low its priority. Earlier versions ignore this request.
+    A guest wakes up at the end of each disk access, and then needs a CPU. Since version 6.12, Linux lets the
+    running thread finish its time slice first, even if that thread has a low priority. Earlier versions of
+    Linux ignore the request for a shorter slice.
     """
     if number := _SCHED_SETATTR.get(platform.machine()):
-        # struct sched_attr: size, policy (0: normal), flags, nice, priority, runtime (here: slice), two more
+        # The fields of struct sched_attr: size, policy (0 is the normal one), flags, nice, priority, runtime
+        # (which sets the time slice), deadline and period.
         attributes = struct.pack("=IIQiIQQQ", 48, 0, 0, os.nice(0), 0, SLICE_NS, 0, 0)
         ctypes.CDLL(None).syscall(number, 0, attributes, 0)

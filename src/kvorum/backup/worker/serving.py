@@ -1,4 +1,4 @@
-"""Serves an archive's disks by NBD, so that a VM can run from them before they are restored. Blocks."""
+"""Serves an archive's disks over NBD for a live restore, in which the VM runs from the archive. Blocks."""
 
 from __future__ import annotations
 
@@ -25,9 +25,10 @@ class ArchivedDisk(nbd_server.ReadOnlyDisk):
         return self._archive.read(self._number, offset, length)
 
     def ranges(self, offset: int, length: int) -> Iterator[Range]:
-        """Split at most the first ``WINDOW_BYTES`` of a range into parts with data and parts of zeros.
+        """Split a range into parts with data and parts of zeros.
 
-        NBD allows a short answer: the client asks again for the rest.
+        The result covers at most the first ``WINDOW_BYTES`` of the range. NBD allows such a partial answer,
+        and the client asks again for the rest.
         """
         return self._archive.ranges(self._number, offset, min(length, WINDOW_BYTES))
 

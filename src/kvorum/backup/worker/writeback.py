@@ -1,7 +1,8 @@
 """Makes the kernel write a file's cached data to disk early, while the file is still being written.
 
-By default, Linux keeps written data in memory for up to 30 seconds. At the end, a sync would then have to
-write most of a file at once. That takes longer, and slows down the guests on the same disk.
+By default, Linux keeps written data in memory for up to 30 seconds. Without early writeback, the final sync
+would have to write most of the file at once. That would take longer, and slow down the guests on the same
+disk.
 """
 
 from __future__ import annotations
@@ -12,7 +13,10 @@ STEP_BYTES = 32 << 20
 
 
 class Writeback:
-    """Starts the writeback of a file or block device after every ``STEP_BYTES``, whichever process writes."""
+    """Starts the writeback of a file or block device each time another ``STEP_BYTES`` have been written.
+
+    This also works if a different process writes the data.
+    """
 
     def __init__(self, path: str) -> None:
         """Open the file. Raises ``OSError``."""
