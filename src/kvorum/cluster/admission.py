@@ -42,7 +42,11 @@ class Admission:
     votes: int | None = None
     force: bool = False
     address: str | None = None
-    """The node's address for link 0 if ``links`` is empty: ``new_node_ip``, or else the request's source."""
+    """The address to use for link 0 if ``links`` is empty.
+
+    It is the request's parameter ``new_node_ip``. Without that parameter, it is the address that the request
+    came from.
+    """
     api_version: int | None = None
     brought: str | None = None
     """The guests and storages that the node brings into the cluster, as JSON (``GuestImport.text``)."""
@@ -61,7 +65,10 @@ def create_refusals(facts: HostFacts, links: Mapping[int, Link]) -> list[str]:
 
 
 def join_refusals(facts: HostFacts, links: Mapping[int, Link], *, keep_guests: bool = False) -> list[str]:
-    """Returns why this node can't join. With ``keep_guests`` it may bring its guests, if none is running."""
+    """Returns the reasons why this node can't join a cluster.
+
+    A node that has guests can only join with ``keep_guests``, and all of its guests must be stopped.
+    """
     refusals = []
     if facts.authkey_present:
         refusals.append("authentication key '/etc/corosync/authkey' already exists")
@@ -87,8 +94,8 @@ def join_refusals(facts: HostFacts, links: Mapping[int, Link], *, keep_guests: b
 def clock_refusals(peer: str, ahead_s: float | None) -> list[str]:
     """Returns a refusal if this node's clock differs from the peer's by more than ``CLOCK_APART_S``.
 
-    Tickets and logs would otherwise have wrong times. ``ahead_s`` is how far the peer's clock is ahead, or
-    ``None`` if that is unknown.
+    With a larger difference, login tickets and logs would carry wrong times. ``ahead_s`` is how far the
+    peer's clock is ahead, or ``None`` if that is unknown.
     """
     if ahead_s is None or abs(ahead_s) <= CLOCK_APART_S:
         return []
@@ -106,10 +113,11 @@ def check_failed(refusals: Sequence[str]) -> str:
 
 
 def admit(configuration: Configuration, request: Admission) -> tuple[Configuration | None, list[str]]:
-    """Returns the configuration with the new node, or ``None`` and the reasons why the node is refused.
+    """Returns corosync.conf with the new node added, and a list of refusals.
 
-    With ``force``, a node that is already listed with the same id, votes and addresses gets the configuration
-    unchanged, so that an interrupted join can be repeated.
+    If there are refusals, the configuration is ``None``. A node that is already listed is normally refused.
+    With ``force``, it is accepted if its id, votes and addresses match its entry, and the configuration is
+    returned unchanged. This allows an interrupted join to be repeated.
     """
     refusals = _version_refusals(request)
     given = addresses(request.links)

@@ -1,9 +1,11 @@
 """Makes the cluster's certificate authority and the nodes' certificates (X.509, RFC 5280).
 
-All certificates use ECDSA P-256: generating a key takes a millisecond (RSA: up to a second on a small
-machine), a handshake costs the server a tenth as much as with RSA, and every TLS 1.2 client supports it. The
-key that signs tickets stays RSA, because the ticket format requires RSA. The module is pure, except that it
-uses random numbers.
+All certificates use ECDSA P-256, which every TLS 1.2 client supports. Generating such a key takes a
+millisecond, whereas an RSA key takes up to a second on a small machine. A handshake also costs the server
+only a tenth as much as with RSA.
+
+The key that signs login tickets is an RSA key, because the ticket format requires RSA. The module is pure,
+except that it uses random numbers.
 """
 
 from __future__ import annotations
@@ -41,7 +43,7 @@ class Pair:
 
 
 def make_authority(now: datetime.datetime) -> Pair:
-    """Returns a new certificate authority (CA). A random part makes its name unique to the cluster."""
+    """Returns a new certificate authority (CA). Its name has a random part, so it differs in each cluster."""
     key = ec.generate_private_key(ec.SECP256R1())
     serial = x509.random_serial_number()
     name = _name("Kvorum Cluster CA", f"{serial:x}"[:16])
@@ -92,8 +94,8 @@ def renewed(authority: Pair, node: str, present: bytes, now: datetime.datetime) 
 def serves(pair: Pair, authority: bytes, node: str, addresses: Sequence[str], now: datetime.datetime) -> bool:
     """Returns whether a node's certificate can stay in use.
 
-    The certificate must match its key, be signed by this authority, not expire within ``RENEW_DAYS``, and
-    name the node and each address.
+    The certificate must match its key, be signed by ``authority``, and remain valid for more than
+    ``RENEW_DAYS`` days. It must also contain the node's name and all ``addresses``.
     """
     try:
         certificate, key = _certificate(pair.certificate), _private(pair.key)

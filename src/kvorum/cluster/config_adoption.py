@@ -1,13 +1,16 @@
 """Decides what to write to the store if its corosync.conf differs from the one that Corosync runs. Pure.
 
-There are three rules:
-- If all present nodes run a version that is newer than the store's, an admin has edited the files on all
-  nodes and restarted Corosync. The store takes this version.
-- If Corosync refuses a version, the version that it runs replaces the refused one.
-- Neither rule lists a node again that was removed in the meantime.
+There are two cases:
 
-The versions that Kvorum writes automatically are counted (``Written``). After ``MOST_IN_A_ROW`` of them in a
-row, Kvorum writes no more until an admin changes the file. So two rules can't undo each other forever.
+- All online nodes run a newer version than the store has. This means that an admin has edited the file on
+  each node and restarted Corosync. The store adopts the running version.
+- Corosync has refused the store's version. The running version then replaces the refused one.
+
+In both cases, a node that has been removed from the cluster stays removed.
+
+Kvorum counts the versions that it writes automatically (``Written``). After ``MOST_IN_A_ROW`` automatic
+versions in a row, it writes no more until an admin changes the file. This limit prevents an endless loop in
+which automatic changes undo each other.
 """
 
 from __future__ import annotations
@@ -25,13 +28,13 @@ def taken_in(
 ) -> Configuration | None:
     """Returns the corosync.conf that the store should adopt, or ``None`` if the store needs no change.
 
-    ``runs`` is the configuration that Corosync runs on all present nodes. ``stored`` is the store's
+    ``runs`` is the configuration that Corosync runs on all online nodes. ``stored`` is the store's
     configuration, or ``None`` if its text can't be parsed. ``removed`` contains the names of removed nodes.
     """
     if stored is None:
         return runs
     if stored.config_version > runs.config_version:
-        return None  # Corosync will take up the store's newer version
+        return None  # Corosync will load the store's newer version
     gone = [node.name for node in runs.nodes if node.name in removed and stored.node(node.name) is None]
     kept = without(runs, gone)
     if not gone and stored.config_version < runs.config_version:
@@ -42,11 +45,11 @@ def taken_in(
 
 
 def given_back(runs: Configuration, refused: Configuration) -> Configuration | None:
-    """Returns the configuration that replaces a version that Corosync refused.
+    """Returns the configuration to use instead of ``refused``, which Corosync would not load.
 
-    The replacement is the running configuration with a higher version number, and without the nodes that the
-    refused version removed: the other nodes would otherwise wait for their votes. Returns ``None`` if the
-    refused version only removed nodes.
+    The replacement is the running configuration ``runs`` with a higher version number. If ``refused`` drops
+    any nodes, the replacement drops them too, so that the cluster does not wait for their votes. Returns
+    ``None`` if ``refused`` drops nodes but leaves the remaining nodes unchanged.
     """
     gone = [node.name for node in runs.nodes if refused.node(node.name) is None]
     kept = without(runs, gone).with_version(refused.config_version + 1)
@@ -62,7 +65,10 @@ def without(configuration: Configuration, names: Collection[str]) -> Configurati
 
 @dataclass(frozen=True, slots=True)
 class Written:
-    """The last version that a node wrote automatically, and how many such versions there were in a row."""
+    """The record that a node publishes when it writes a version of corosync.conf automatically.
+
+    ``in_a_row`` counts the automatic versions since an admin last changed the file, including this one.
+    """
 
     version: int
     in_a_row: int
@@ -76,8 +82,8 @@ class Written:
         """Returns the entry to publish when version ``new`` automatically replaces version ``stored``.
 
         Returns ``None`` if ``MOST_IN_A_ROW`` automatic versions have already been written in a row.
-        ``published`` maps each node to its last entry. If no entry names the stored version, an admin wrote
-        that version, and the count starts again.
+        ``published`` maps each node to its last entry. If none of these entries is for version ``stored``,
+        that version came from an admin, and the count starts again.
         """
         counts = [0]
         for value in published.values():

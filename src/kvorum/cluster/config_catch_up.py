@@ -1,8 +1,9 @@
-"""Updates a node's corosync.conf from its peers if its Corosync has an old version or sees no other node.
+"""Fetches a newer corosync.conf from the other nodes if this node's Corosync has exited or lacks quorum.
 
-Corosync exits when it meets a node that runs a newer version than its own. This node's pvedaemon then asks
-its peers for their version and starts Corosync again. While a node's address changes, its Corosync stays
-stopped (``links.readdress``).
+Corosync exits when it finds that another node runs a newer version of corosync.conf. This node's pvedaemon
+then fetches the newest version and starts Corosync again.
+
+The module also keeps Corosync stopped while this node's address on link 0 changes (``links.readdress``).
 """
 
 from __future__ import annotations
@@ -25,9 +26,12 @@ from kvorum.interface import Peers
 from kvorum.store import Store
 
 STARTS_MOST = 6
-"""The number of attempts to start Corosync with a version that it has not run yet."""
+"""The maximum number of attempts to start Corosync with a new, unconfirmed version of corosync.conf."""
 CUT_OFF_S = 10.0
-"""Seconds without quorum after which a node whose Corosync runs asks its peers for a newer corosync.conf."""
+"""Seconds without quorum before a node asks its peers for a newer corosync.conf.
+
+The delay only applies while the node's Corosync is running.
+"""
 ASK_S = 3.0
 ASKED = "/kvorum/cluster/configuration"
 _logger = logging.getLogger(__name__)
@@ -37,7 +41,7 @@ class Followed(Protocol):
     """Gives access to this node's corosync.conf. ``CorosyncConfiguration`` implements it."""
 
     def in_force(self) -> Configuration | None:
-        """Returns the configuration that Corosync runs, or would start with."""
+        """Returns Corosync's running configuration, or the one on disk if Corosync is stopped."""
         ...
 
     def on_trial(self, configuration: Configuration) -> bool:
@@ -64,7 +68,7 @@ class CatchingUp:
         self._store, self._host, self._corosync, self._peers = store, host, corosync, peers
         self._changing, self._followed = changing, followed
         self._starts = (0, 0)
-        """The last version on trial that Corosync was restarted with, and the number of those restarts."""
+        """The unconfirmed config_version that Corosync was last started with, and the number of starts."""
         self._quorate_at = time.monotonic()
 
     def aside(self) -> bool:
@@ -75,7 +79,7 @@ class CatchingUp:
         try:
             change, now = UnderWay.read(under.text).change, Configuration.read(file.text)
         except (ValueError, DocumentError):
-            return False  # the node that finishes the change reports this error
+            return False  # the node that finishes the link change reports this error
         newer = now.config_version > own.config_version and now.cluster_name == own.cluster_name
         return newer and stands_aside(change, self._store.node, now)
 
@@ -94,7 +98,10 @@ class CatchingUp:
             _logger.error("corosync.conf: %s", error)
 
     def _cut_off(self) -> bool:
-        """Returns whether this node has had no quorum for ``CUT_OFF_S``, and so may have missed a version."""
+        """Returns whether this node has had no quorum for ``CUT_OFF_S`` seconds.
+
+        After such a long time, the node may have missed a new version of corosync.conf.
+        """
         if self._store.membership.quorate:
             self._quorate_at = time.monotonic()
         return time.monotonic() - self._quorate_at >= CUT_OFF_S
@@ -102,8 +109,8 @@ class CatchingUp:
     async def catch_up(self) -> None:
         """Fetch a newer corosync.conf from a peer, and restart Corosync with it.
 
-        This is needed if Corosync has exited because its version is outdated. It is also tried if Corosync
-        runs without quorum, because the other nodes may expect this node at another address.
+        This is needed if Corosync has exited because its corosync.conf is outdated. The peers are also asked
+        if Corosync runs without quorum, because a newer version may give this node a different address.
         """
         cut_off = self._cut_off()
         if self._peers is None or not self._host.authkey.exists() or self._changing():
@@ -122,7 +129,7 @@ class CatchingUp:
                 _logger.error("the cluster's configuration no longer has this node '%s'", self._store.node)
             return
         if self._changing():
-            return  # a change began while the others were asked
+            return  # a create, join or leave began while the peers were being asked
         _logger.warning(
             "corosync reaches no other node with version %d of corosync.conf; starting it with version %d of "
             "the cluster",
@@ -139,7 +146,7 @@ class CatchingUp:
             _logger.error("corosync.conf: %s", error)
 
     async def _newest(self, own: Configuration, peers: Peers) -> Configuration:
-        """Returns the newest version among this node's own and those of its peers."""
+        """Ask each peer for its corosync.conf, and return the newest. Returns ``own`` if none is newer."""
         best = own
         for node in own.nodes:
             if node.name == self._store.node:
@@ -154,7 +161,7 @@ class CatchingUp:
         return best
 
     def _untried(self, own: Configuration) -> bool:
-        """Returns whether the version is on trial, and has had fewer than ``STARTS_MOST`` start attempts."""
+        """Returns whether ``own`` is unconfirmed and has had fewer than ``STARTS_MOST`` start attempts."""
         return self._followed.on_trial(own) and self._started(own) < STARTS_MOST
 
     def _started(self, own: Configuration) -> int:

@@ -1,4 +1,4 @@
-"""Waits until the nodes run a new version of corosync.conf. ``config_sync`` applies it on each node."""
+"""Waits until the nodes run a new version of corosync.conf. ``config_sync`` applies the version."""
 
 from __future__ import annotations
 
@@ -10,13 +10,16 @@ from kvorum.store.fuse.corosync_conf import RUNNING, number
 
 
 async def wait_until_followed(store: Store, version: int, *, timeout: float = 15.0) -> list[str]:
-    """Wait until Corosync on every present node runs at least ``version``. Returns the nodes that don't."""
+    """Wait until Corosync on every online node runs ``version`` of corosync.conf, or a later one.
+
+    Returns the nodes that still run an older version after ``timeout`` seconds.
+    """
 
     async def behind() -> list[str]:
         told = store.published(RUNNING)
         left = [m.name for m in store.membership.members if m.online and number(told.get(m.name)) < version]
         if store.node in left and (await asyncio.to_thread(running_version) or 0) >= version:
-            left.remove(store.node)  # without quorum it can't publish its version
+            left.remove(store.node)  # without quorum, this node can't publish its version
         return left
 
     loop = asyncio.get_running_loop()

@@ -1,12 +1,15 @@
-"""Decides whether to keep a new corosync.conf, or to roll it back because it cost the quorum. Pure.
+"""Decides whether to keep a new corosync.conf, or to roll it back because the cluster lost quorum. Pure.
 
-Each node decides on its own, but all nodes of a partition see the same members and so decide alike. A node
-rolls a version back only if the present nodes lack a majority by the new votes and had one by the old votes.
-That is safe: any majority by the old votes shares a node with any majority by the new votes
-(``kvorum.corosync.judgement``), so no other partition can have continued with the new version.
+A new version is "on trial" until this decision is made. Each node decides on its own, but all nodes of a
+partition see the same members and so decide alike.
 
-The restored text gets a higher version number than the rolled-back one, so that nodes which still have the
-rolled-back version accept it.
+A node rolls back only if its partition has no majority under the new version, but has a majority under the
+old one. In that situation, no other partition can have quorum under the new version, so the rollback is safe.
+This follows from a check in ``kvorum.corosync.judgement``: a new version is only accepted if every old
+majority shares a node with every new majority.
+
+The restored text gets a higher version number than the failed version. Nodes that still run the failed
+version would otherwise not accept it.
 """
 
 from __future__ import annotations
@@ -17,16 +20,16 @@ from enum import Enum
 from kvorum.corosync import Configuration
 
 COME_BACK_S = 20.0
-"""Seconds in which the cluster has to become quorate."""
+"""How long to wait for quorum before a new version is rolled back, in seconds."""
 JOIN_S = 90.0
-"""Seconds in which the cluster has to become quorate after a new version has added a node.
+"""How long to wait for quorum if the new version adds a node, in seconds.
 
 Within this time, the new node either starts its Corosync or withdraws its join.
 """
 SETTLE_S = 5.0
-"""Seconds after the reload from which a version is confirmed, provided that the cluster has quorum.
+"""The minimum time between a reload and the confirmation of the new version, in seconds.
 
-Within this time, Corosync notices a node that died during the reload.
+The confirmation requires quorum. The delay gives Corosync time to notice a node that died during the reload.
 """
 
 
@@ -39,10 +42,10 @@ class Trial:
     taken_back: bool = False
     """True if this node has rolled the version back. The store may not have the rollback yet.
 
-    If so, ``version`` is the new version number of the restored text ``before``.
+    After a rollback, ``version`` is the new version number that was given to the restored text ``before``.
     """
     patience_s: float = COME_BACK_S
-    """Seconds in which the cluster has to become quorate."""
+    """How long to wait for quorum before this version is rolled back, in seconds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,9 +84,9 @@ def decide(trial: Trial, seen: Seen, waited_s: float) -> Verdict:
 
 
 def had_majority(text: str, present: frozenset[int]) -> bool:
-    """Returns whether the present nodes have a majority under the configuration ``text``.
+    """Returns whether the nodes with the ids ``present`` have a majority under the corosync.conf ``text``.
 
-    The QDevice's vote counts towards the total, but not as present.
+    The QDevice's vote counts towards the total, but the nodes must reach the majority without it.
     """
     configuration = Configuration.read(text)
     here = sum(node.votes for node in configuration.nodes if node.nodeid in present)

@@ -1,10 +1,11 @@
 """Keeps a node's Corosync in sync with the corosync.conf in the store.
 
-Each node's pvedaemon writes a newer corosync.conf from the store to its own /etc/corosync and publishes that
-it has done so. When all nodes have the file, Corosync reloads it on all nodes at once. The version is then on
-trial (``config_rollback``). A version that an admin has activated by hand on all nodes is written to the
-store (``config_adoption``). A node that was off gets the present version from its peers
-(``config_catch_up``).
+When the store has a newer corosync.conf, each node's pvedaemon copies it to /etc/corosync and tells the other
+nodes. When all nodes have the file, Corosync reloads it on all nodes at once. The version is then "on trial":
+it is rolled back if the cluster loses quorum with it (``config_rollback``).
+
+If an admin activates a version by hand on all nodes, that version is written to the store
+(``config_adoption``). A node that was off fetches the current version from its peers (``config_catch_up``).
 """
 
 from __future__ import annotations
@@ -36,16 +37,16 @@ from kvorum.store.fuse.corosync_conf import RUNNING, number
 VERSION_KEY = RUNNING
 STAGED_KEY = "corosync-config-staged"
 RUNS_KEY = "corosync-config-runs"
-"""The key under which each node publishes a digest of what its Corosync runs (``Running.mark``)."""
+"""The key under which each node publishes a digest of its running configuration (``Running.mark``)."""
 TELL_EVERY_S = 10.0
 TRIAL_EVERY_S = 1.0
 STAGE_S = 5.0
-"""How long to wait for the other nodes before Corosync is told to reload, in seconds."""
+"""Seconds to wait for the other nodes to write a new corosync.conf to disk, before Corosync is reloaded."""
 _logger = logging.getLogger(__name__)
 
 
 class AddressMoved(KvorumError):
-    """The store's version changes the address of a link in place, which Corosync refuses on every node."""
+    """The store's corosync.conf changes a node's address on an existing link. Corosync refuses this."""
 
     def __init__(self, version: Configuration) -> None:
         super().__init__(
@@ -68,11 +69,11 @@ class CorosyncConfiguration:
         changing: Callable[[], bool] = lambda: False,
         corosync: LocalCorosync | None = None,
     ) -> None:
-        """Load the trial that an earlier run of the daemon saved in the file ``journal``, if there is one.
+        """Set up the object, and resume the trial of a new corosync.conf if the file ``journal`` records one.
 
         ``peers`` is used to fetch versions that this node has missed. ``note`` writes a sentence to the
         cluster's log. ``changing`` returns whether this node is creating, joining or leaving a cluster.
-        During such a change, this object does not stop or start Corosync to catch up.
+        During such a change, ``catching_up`` does not stop or start Corosync.
         """
         self._store = store
         self._host = host
@@ -103,9 +104,10 @@ class CorosyncConfiguration:
         return cls(cluster.store, cluster.host, trial, peers, note, changing, corosync)
 
     async def follow(self) -> None:
-        """Apply the present configuration and every later one, and publish the running version repeatedly.
+        """Apply the store's corosync.conf now and after each change, until cancelled.
 
-        Published values expire, so publishing is also a heartbeat.
+        The loop also publishes the running version at regular intervals. Published values expire, so this
+        serves as a heartbeat too.
         """
         changes = self._store.watch(CONFIGURATION)
         pending = asyncio.ensure_future(anext(changes))
@@ -135,10 +137,11 @@ class CorosyncConfiguration:
         return TRIAL_EVERY_S if young else TELL_EVERY_S
 
     async def _await_acknowledgement(self) -> None:
-        """Wait until the change is on every node's disk, so that the client that made it gets its answer.
+        """Wait until all nodes have saved the store's latest change to corosync.conf.
 
-        A change is visible in the store before all nodes have saved it. If the change adds a node, an early
-        reload could end the quorum, and without quorum the store can't answer the client.
+        A change is visible in the store before all nodes have saved it, and before the client that made it
+        has an answer. If the change adds a node, reloading Corosync that early could cost the cluster its
+        quorum. Without quorum, the store could no longer answer the client.
         """
         try:
             await self._store.transact((), who="corosync.conf follows")
@@ -175,10 +178,10 @@ class CorosyncConfiguration:
         return self._reload_if_behind() or staged is not None
 
     def stage(self) -> int | None:
-        """Write a newer configuration from the store to disk, and start its trial.
+        """Write a newer corosync.conf from the store to disk, and record it as unconfirmed (on trial).
 
         Returns the new config_version, or ``None`` if nothing was written. Does nothing on a node that is not
-        in a cluster yet, because create and join write the first configuration themselves. Raises
+        in a cluster yet, because creating or joining a cluster writes the first configuration. Raises
         ``KvorumError`` if the new configuration is refused; Corosync then keeps the old one.
         """
         file = self._store.read(CONFIGURATION)
@@ -194,10 +197,10 @@ class CorosyncConfiguration:
             raise KvorumError("; ".join(judgement.errors))
         if new.node(self._store.node) is None:
             if by_another_name(old, new, self._store.node) or self.catching_up.aside():
-                return None  # the change of this node's name or address handles this
+                return None  # a rename or an address change of this node applies the version itself
             raise KvorumError(f"the cluster's configuration no longer has this node '{self._store.node}'")
         if (local := self.local()) is not None and local.text == file.text:
-            return None  # the file only has to be reloaded
+            return None  # the file is already on disk and only has to be reloaded
         if old is not None:
             joins = any(old.node(node.name) is None for node in new.nodes)
             self._begin(Trial(new.config_version, old.text, patience_s=JOIN_S if joins else COME_BACK_S))
@@ -205,14 +208,14 @@ class CorosyncConfiguration:
         return new.config_version
 
     async def _together(self, version: int) -> None:
-        """Wait until every present node has the version on disk, so that one reload applies it everywhere."""
+        """Wait until every online node has the version on disk, so that one reload applies it everywhere."""
         await self._store.publish(STAGED_KEY, str(version).encode(), ttl=3 * TELL_EVERY_S)
         until = time.monotonic() + STAGE_S
         while self._lacking(version) and time.monotonic() < until:  # noqa: ASYNC110
             await asyncio.sleep(0.02)  # the store has no event for published values
 
     def _lacking(self, version: int) -> list[str]:
-        """Returns the present nodes that have not written the version to disk yet."""
+        """Returns the other online nodes that have not written the version to disk yet."""
         staged, running = self._store.published(STAGED_KEY), self._store.published(VERSION_KEY)
         return [
             member.name
@@ -251,8 +254,8 @@ class CorosyncConfiguration:
     async def _refused_by_corosync(self) -> None:
         """Restore the running configuration on disk and in the store, after Corosync has refused a reload.
 
-        A refused version that only removed nodes is not replaced: it stays on disk, and the reload is tried
-        again.
+        There is one exception. If the refused version only drops nodes, it stays on disk, and the reload is
+        tried again later.
         """
         trial, refused = self._trial, self.local()
         if trial is None or refused is None or refused.config_version != trial.version or trial.taken_back:
@@ -277,7 +280,10 @@ class CorosyncConfiguration:
     # Versions that an admin activated by hand
 
     async def take_in(self) -> None:
-        """Write the version that Corosync runs on all present nodes to the store, if the store lacks it."""
+        """Write the running corosync.conf to the store, if all online nodes run it and the store lacks it.
+
+        This happens after an admin has edited the file on each node and restarted Corosync.
+        """
         file, runs = self._store.read(CONFIGURATION), await asyncio.to_thread(self._corosync.running)
         if runs is None or file is None or self._trial is not None or not self._store.membership.quorate:
             return
@@ -302,9 +308,10 @@ class CorosyncConfiguration:
             _logger.warning("corosync.conf: %s", error)
 
     async def _join_the_others(self, stored: Configuration, runs: Running, others: list[str]) -> None:
-        """Switch to the store's text if only this node runs a different text with the same version number.
+        """Switch to the store's corosync.conf if all other online nodes run it and this node does not.
 
-        This happens if an admin edits the file on this node while the cluster changes it too.
+        The two texts have the same version number but differ in content. This happens if an admin edits the
+        file on this node while the cluster changes it too.
         """
         theirs = Running.of(stored)
         if runs == theirs or not all(self._runs_too(node, theirs) for node in others):
@@ -331,7 +338,7 @@ class CorosyncConfiguration:
         return number(self._store.published(VERSION_KEY).get(node)) == runs.version
 
     def in_force(self) -> Configuration | None:
-        """Returns the configuration that Corosync runs, or would start with if it is not running."""
+        """Returns Corosync's running configuration, or the one on disk if Corosync is stopped."""
         running, local = self._corosync.running(), self.local()
         if running is None:
             return local
@@ -342,7 +349,7 @@ class CorosyncConfiguration:
     # Versions on trial
 
     async def try_on(self) -> None:
-        """Confirm the version on trial, or roll it back if the cluster does not become quorate with it."""
+        """Confirm a new version of corosync.conf, or roll it back if the cluster has no quorum with it."""
         trial = self._trial
         if trial is None:
             return

@@ -2,11 +2,11 @@
 
 1. The store gets a new key, and each node copies it to ``authkey.next``.
 2. A new version of corosync.conf names that file as ``keyfile``, so all nodes switch to the key at once.
-   Like any version, it is rolled back if the nodes lose each other.
+   Like any new version, this one is rolled back if the cluster loses quorum with it.
 3. Each node copies the key to ``authkey``, and a further version of corosync.conf drops ``keyfile``.
 
-Each step needs all nodes. If a node is missing, the cluster keeps running, and the next attempt continues at
-this step.
+Each step needs all nodes. If a node is missing, the renewal fails, but the cluster keeps running. If step 2
+was already done, the next attempt completes step 3 before it starts again.
 """
 
 from __future__ import annotations

@@ -1,10 +1,11 @@
 """Creates and joins a cluster, step by step, and finishes or undoes a change that was interrupted.
 
-Creating a cluster keeps the store's database, and the node changes from local to cluster mode. Joining moves
-the database to a backup, and the cluster's copy replaces it. pvedaemon runs the steps. It keeps running while
-pve-cluster restarts, and then reconnects to the store.
+When a node creates a cluster, the store keeps its database and switches from local mode to cluster mode. When
+a node joins, its database is moved to a backup and replaced by a copy of the cluster's database.
 
-``saga`` carries out the steps, and ``peer`` calls the node that admits this one.
+The steps run in pvedaemon. When they restart the store's daemon (pve-cluster), pvedaemon keeps running and
+reconnects to the store. The module ``saga`` carries out the steps, and the module ``peer`` calls the node
+that admits this one.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ CONFIGURATION = "corosync.conf"
 Log = Callable[[str], None]
 
 RENUMBER = "give guests free ids"
-"""The name of the extra first step of a join that renumbers guests whose ids the cluster already uses."""
+"""The name of a join's optional first step, which renumbers guests if their ids are already taken."""
 
 
 class Peer(Protocol):
@@ -45,7 +46,8 @@ class Peer(Protocol):
     async def admit(self) -> Mapping[str, str]:
         """Ask the peer to admit this node. Returns the values to record in the join's journal.
 
-        These are ``configuration``, ``key`` (base64), and what ``withdraw`` needs.
+        The values are ``configuration`` (corosync.conf), ``key`` (Corosync's key in base64), and any secret
+        that ``withdraw`` needs.
         """
         ...
 
@@ -64,11 +66,14 @@ class Cluster:
     journal: Journal
     withdrawals: Withdrawals
     changing: asyncio.Lock = field(default_factory=asyncio.Lock)
-    """Held while this node's create, join or leave is carried out, finished or undone."""
+    """The lock that is held while this node runs or recovers a create, join, leave or rename."""
     begun: asyncio.Event = field(default_factory=asyncio.Event)
-    """Set when a create, join or leave begins on this node."""
+    """Set when a create, join, leave or rename begins on this node."""
     ended: asyncio.Event = field(default_factory=asyncio.Event)
-    """Set when a create, join or leave has ended, successfully or not. The recovery then cleans up."""
+    """Set when a create, join, leave or rename has ended, successfully or not.
+
+    The event wakes a background task, which finishes any remaining work (``service.finish``).
+    """
 
 
 def cluster_on(store: Store, paths: Paths, host: Host | None = None) -> Cluster:
@@ -79,7 +84,7 @@ def cluster_on(store: Store, paths: Paths, host: Host | None = None) -> Cluster:
 
 
 def refuse_meanwhile(cluster: Cluster) -> None:
-    """Raise ``Conflict`` if another change of this node is in progress or not cleaned up yet."""
+    """Raise ``Conflict`` if a create, join, leave or rename of this node is running or awaits recovery."""
     found = cluster.journal.load()
     if found is not None:
         raise Conflict(
@@ -92,7 +97,7 @@ def refuse_meanwhile(cluster: Cluster) -> None:
 
 @asynccontextmanager
 async def changing(cluster: Cluster) -> AsyncIterator[None]:
-    """Allow only one create, join or leave of this node at a time. Raises ``Conflict`` for a second one."""
+    """Hold the lock for a create, join, leave or rename. Raises ``Conflict`` if one is already running."""
     refuse_meanwhile(cluster)
     async with cluster.changing:
         cluster.begun.set()
@@ -257,7 +262,7 @@ JOIN: Plan[Joining] = Plan(
 
 
 async def create(cluster: Cluster, configuration: str, log: Log) -> None:
-    """Create the cluster. Raises ``SequenceFailed`` after a failed creation was undone."""
+    """Create the cluster. If that fails, undo all steps and raise ``SequenceFailed``."""
     notes = {"configuration": configuration}
     notes["authkey"] = "" if cluster.host.authkey.exists() else "made"
     async with changing(cluster):
@@ -271,10 +276,11 @@ async def join(
     peer_notes: Mapping[str, str] | None = None,
     renumbering: Renumbering | None = None,
 ) -> None:
-    """Join the cluster. Raises ``SequenceFailed`` after a failed join was undone.
+    """Join the cluster. If that fails, undo all steps and raise ``SequenceFailed``.
 
-    ``peer_notes`` contains the peer's host, its fingerprint, and the secret for a withdrawal. They are saved
-    in the journal, so that the daemon can reach the peer again after a restart.
+    ``peer_notes`` contains the peer's host, its fingerprint, and the secret with which this node can withdraw
+    its join. These values are saved in the journal, so that the daemon can reach the peer again after a
+    restart.
     """
     notes = {"backup": cluster.host.new_backup(), **(peer_notes or {}), **page_certificate(cluster.store)}
     notes |= storage_secrets(cluster.store)
@@ -315,7 +321,7 @@ def _join_plan(notes: Mapping[str, str]) -> Plan[Joining]:
 
 
 async def _wait_quorate(store: Store, *, cluster: bool) -> None:
-    """Wait until the store accepts changes: in cluster mode if ``cluster`` is set, else in local mode."""
+    """Wait until the store is writable, in cluster mode if ``cluster`` is set and in local mode if not."""
     try:
         async with asyncio.timeout(QUORUM_WAIT_S):
             async for membership in store.watch_membership():

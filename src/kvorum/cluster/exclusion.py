@@ -22,7 +22,7 @@ def removal(paths: Paths) -> str:
 
 
 def missing_address(paths: Paths, node: str) -> str:
-    """Returns a message if one of this node's addresses in corosync.conf is on no interface, else ""."""
+    """Returns a message if this node no longer has one of its addresses from corosync.conf, else ""."""
     from kvorum.cluster.node_files import local_addresses
 
     try:
@@ -57,7 +57,10 @@ def not_here(configuration: Configuration, node: str, here: Collection[str]) -> 
 
 
 def by_hand(paths: Paths, runs: int) -> str:
-    """Returns advice if ``runs``, the version that Corosync runs here, is newer than the store's, else ""."""
+    """Returns advice for the admin if Corosync runs a newer corosync.conf than the store has, else "".
+
+    ``runs`` is the config_version that Corosync runs on this node.
+    """
     try:
         stored = Configuration.read((paths.etc_pve / "corosync.conf").read_text()).config_version
     except (OSError, UnicodeDecodeError, DocumentError):

@@ -22,6 +22,6 @@ async def wait_quorate(store: Store) -> None:
 
 
 def expect_votes(count: int) -> None:
-    """Make Corosync expect this number of votes. Call it in a thread, because a frozen Corosync blocks it."""
+    """Set Corosync's expected votes. Call this in a thread, because it blocks while Corosync is frozen."""
     with Votequorum() as votes:
         votes.set_expected(count)

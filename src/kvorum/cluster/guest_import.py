@@ -1,6 +1,6 @@
-"""Adds a joining node's guests, and the storages that the cluster does not have yet, to the cluster.
+"""Imports a joining node's guests into the cluster, along with any storages that the cluster lacks.
 
-They are added in the transaction that adds the node to corosync.conf, so a partial import is impossible.
+A single transaction imports them and adds the node to corosync.conf, so a partial import is impossible.
 """
 
 from __future__ import annotations
@@ -71,10 +71,11 @@ def clashes(brought: GuestImport, taken: Mapping[str, str], node: str) -> list[s
 
 
 def with_storages(cluster: str, brought: GuestImport, node: str) -> tuple[str, list[str]]:
-    """Returns the cluster's storage.cfg with the joining node's storages added, and all refusals.
+    """Returns the cluster's storage.cfg with the joining node's storages added, and a list of refusals.
 
-    The added storages are restricted to that node. Two storages of the same name count as the same if their
-    type and location are the same.
+    The added storages are restricted to the joining node. If the cluster already has a storage of the same
+    name, the cluster's definition is kept. If the node's guests have disks on such a storage, the two
+    definitions must have the same type and location.
     """
     ours, theirs = StorageConfig.parse(cluster), StorageConfig.parse(brought.storages)
     known = {entry.id: entry for entry in ours.entries}
@@ -107,8 +108,8 @@ def with_storages(cluster: str, brought: GuestImport, node: str) -> tuple[str, l
 def left_behind(cluster: str, own: str, node: str) -> list[str]:
     """Returns a message for each of the node's storages that the cluster lacks after the join.
 
-    Each message includes the command that adds the storage again. ``cluster`` and ``own`` are the texts of
-    storage.cfg of the cluster and of the node.
+    Each message includes the command that adds the storage again. ``cluster`` is the text of the cluster's
+    storage.cfg, and ``own`` is the text of the node's.
     """
     known = {entry.id for entry in StorageConfig.parse(cluster).entries}
     return [
@@ -148,7 +149,7 @@ def _options(entry: StorageEntry) -> list[str]:
 
 def _place(entry: StorageEntry) -> str:
     options = entry.options
-    if "server" in options:  # its path is only the mount point
+    if "server" in options:  # the path of a network storage is only its mount point
         folder = options.get("export") or options.get("share", "") + options.get("subdir", "")
         place = f"{options['server']}:{folder}"
     else:

@@ -36,7 +36,7 @@ class Host:
         self.configuration = paths.corosync / "corosync.conf"
         self.authkey = paths.corosync / "authkey"
         self.next_authkey = paths.corosync / "authkey.next"
-        """The key that will replace ``authkey`` (``corosync_key``)."""
+        """The file with the key that will replace ``authkey`` during a key renewal (see ``corosync_key``)."""
         self.backups = paths.database.parent / "backup"
         self.removed = paths.database.with_name(REMOVED)
         """The marker file that exists if the cluster removed this node. It contains the explanation."""
@@ -60,10 +60,10 @@ class Host:
         )
 
     async def own_address(self) -> str:
-        """Returns the local address that this node's name resolves to, or else the node's only address.
+        """Returns this node's default address for link 0.
 
-        Raises ``KvorumError`` if the name resolves to no local address and the node does not have exactly
-        one.
+        This is the local address that the node's name resolves to. If there is no such address but the node
+        has only one address, that one is returned. In any other case, the method raises ``KvorumError``.
         """
         here = local_addresses()
         loop = asyncio.get_running_loop()
@@ -133,9 +133,9 @@ class Host:
     def set_database_aside(self, backup: str) -> None:
         """Move the store's database to ``backup`` and keep the last ten backups. The store must be stopped.
 
-        An interrupted call can be repeated, because the main database file is moved after its companion
-        files. If the backup already contains the main file, the move was complete. Any files at the original
-        place are then newer than the move, and are deleted.
+        An interrupted call can be repeated. The main database file is moved after its companion files, so the
+        move is complete once the backup contains the main file. In that case, any database files at the
+        original location were created after the move, and are deleted.
         """
         target = Path(backup)
         target.mkdir(parents=True, exist_ok=True)
@@ -173,7 +173,7 @@ class Host:
             await systemd.restart(COROSYNC_UNIT)
 
     async def restart_corosync(self) -> None:
-        """Restart Corosync, also if it has failed."""
+        """Restart Corosync, even if its unit is in the failed state."""
         async with Systemd() as systemd:
             await systemd.reset_failed(COROSYNC_UNIT)
             await systemd.restart(COROSYNC_UNIT)

@@ -1,8 +1,11 @@
 """Manages join tokens, with which a node joins without root's password. Pure except for random secrets.
 
-A token has the address of a node, its certificate's fingerprint, and a secret of 128 random bits. The cluster
-keeps a hash of the secret in ``priv/join-tokens.json``, which only root can read. A token is valid for one
-node. The first node that uses it may repeat an interrupted join until the token expires.
+A token contains the address of a cluster node, the fingerprint of that node's certificate, and a secret of
+128 random bits. The cluster keeps a hash of the secret in ``priv/join-tokens.json``, which only root can
+read.
+
+Only one node can join with a token. If its join is interrupted, that node may use the token again until the
+token expires.
 """
 
 from __future__ import annotations
@@ -41,7 +44,7 @@ class Ticket:
     secret: str
 
     def text(self) -> str:
-        """Returns the token in the form that is copied and shown as a QR code."""
+        """Returns the token as the text that an admin copies. The QR code contains the same text."""
         parts = (self.address, bytes.fromhex(self.fingerprint.replace(":", "")), dict(self.links))
         packed = msgspec.msgpack.encode((1, *parts, bytes.fromhex(self.secret)))
         return PREFIX + base64.urlsafe_b64encode(packed).decode().rstrip("=")
@@ -98,7 +101,10 @@ class Tokens:
         return json.dumps([asdict(row) for row in self.rows], indent=1) + "\n"
 
     def made(self, by: str, minutes: int, now: float, secret: str | None = None) -> tuple[Tokens, Kept, str]:
-        """Returns the tokens with one more, the new token's record, and its secret. Only a hash is stored."""
+        """Create a token. Returns the updated list, the new token's record, and its secret.
+
+        The record contains only a hash of the secret.
+        """
         secret = secret or new_secret()
         kept = Kept(secrets.token_hex(3), _hash(secret), int(now) + 60 * minutes, by)
         rows = [row for row in self.rows if row.expires > now - KEPT_S]
@@ -113,7 +119,7 @@ class Tokens:
         return Tokens(tuple(row for row in self.rows if row.id != id))
 
     def without_node(self, node: str) -> Tokens:
-        """Remove the tokens with which a node has joined, because the node has left."""
+        """Returns the list without the tokens that ``node`` used to join. Called when the node leaves."""
         return Tokens(tuple(row for row in self.rows if row.node != node))
 
     def check(self, secret: str, now: float, node: str = "") -> Kept:
@@ -140,7 +146,10 @@ class Tokens:
         return found
 
     def check_open(self, secret: str, now: float) -> Kept:
-        """Like ``check``, but also accepts a used token. This is for requests that carry no node name yet."""
+        """Returns the token with this secret. Unlike ``check``, this also accepts a token that was used.
+
+        It serves the first requests of a join, which don't contain the node's name.
+        """
         used = next((row.node for row in self.rows if hmac.compare_digest(row.hash, _hash(secret))), "")
         return self.check(secret, now, used)
 

@@ -35,7 +35,7 @@ class LocalCorosync:
             return None
 
     def see(self) -> Seen:
-        """Returns the version that Corosync runs, whether it has quorum, and which nodes are present."""
+        """Returns the running config_version, the quorum state, and the nodes in this node's partition."""
         try:
             view = look()
         except CorosyncError:
@@ -55,7 +55,7 @@ class LocalCorosync:
                 with Cfg() as cfg:
                     cfg.reload()
                 return
-            except CorosyncBusy as error:  # others reload too, or the membership changes
+            except CorosyncBusy as error:  # other nodes are reloading too, or the membership is changing
                 if time.monotonic() >= until:
                     raise NotNow(f"corosync could not reload its configuration yet: {error}") from error
                 time.sleep(RELOAD_AGAIN_S)

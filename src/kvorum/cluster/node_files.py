@@ -39,9 +39,9 @@ async def ensure_node_files(
 ) -> bool:
     """Create missing files, and renew this node's certificate if necessary. Returns whether anything changed.
 
-    ``new_certificate`` forces a renewal. Otherwise, the call is idempotent. Two nodes that call this at the
-    same time can't create two CAs, because the transaction fails if a CA already exists. Raises ``NoQuorum``
-    if the store is read-only, and ``Conflict`` if every attempt collided with another change.
+    The call is idempotent, except that ``new_certificate`` forces a renewal. If two nodes call this at the
+    same time, only one CA is created, because the second transaction fails. Raises ``NoQuorum`` if the store
+    is read-only, and ``Conflict`` if every attempt collided with another change.
     """
     here = list(addresses) if addresses is not None else local_addresses()
     name = fqdn if fqdn is not None else _fqdn(store.node)
@@ -105,7 +105,7 @@ def node_fingerprint(store: Store, node: str) -> str:
 
 
 class _Draft:
-    """Collects the writes of one transaction. The transaction fails if one of the files changes first."""
+    """Collects the writes of one transaction, which fails if someone else changes one of the files first."""
 
     def __init__(self, store: Store) -> None:
         self.store = store

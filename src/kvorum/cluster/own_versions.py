@@ -1,6 +1,7 @@
-"""Writes automatic versions of corosync.conf, such as rollbacks, to the store, and reports refused versions.
+"""Writes the versions of corosync.conf that Kvorum makes automatically, such as rollbacks, to the store.
 
-Kvorum writes only a limited number of automatic versions in a row (``config_adoption.Written``).
+The module also reports why a version was refused. Kvorum writes only a limited number of automatic versions
+in a row (``config_adoption.Written``).
 """
 
 from __future__ import annotations
@@ -25,10 +26,10 @@ class OwnVersions:
     """Writes automatic versions of corosync.conf, and publishes the reason for them."""
 
     def __init__(self, store: Store, note: Callable[[str], None]) -> None:
-        """``note`` writes a sentence to the cluster's log."""
+        """Set up the writer. ``note`` is a function that writes a sentence to the cluster's log."""
         self._store, self._note = store, note
         self._noted, self._noted_with = b"", b""
-        """The last refusal that went to the cluster's log, and the store's corosync.conf at that time."""
+        """The last refusal written to the cluster's log, and the store's corosync.conf at that time."""
 
     async def replace(self, file: File, new: Configuration, why: str) -> None:
         """Replace a refused or rolled-back version in the store, and tell all nodes why."""
@@ -36,7 +37,11 @@ class OwnVersions:
             await self._store.publish(REFUSED, why.encode(), REFUSED_SECONDS)
 
     async def write(self, file: File, new: Configuration, why: str) -> bool:
-        """Write an automatic version, unless there were too many in a row. Returns whether it was written."""
+        """Write ``new`` to the store in place of ``file``. Returns whether it was written.
+
+        Nothing is written if Kvorum has already written too many automatic versions in a row, or if another
+        node has changed the file first.
+        """
         stored = readable(file.text)
         version = stored.config_version if stored is not None else 0
         written = Written.next(version, new.config_version, self._store.published(WRITTEN_KEY))
@@ -58,9 +63,10 @@ class OwnVersions:
         return True
 
     async def note_refusals(self) -> None:
-        """Write this node's refusal or rollback to the cluster's log, once.
+        """Write to the cluster's log why this node refused or rolled back a version of corosync.conf.
 
-        The published refusal is cleared when the store's corosync.conf changes again.
+        The reason comes from the value that this node has published under ``REFUSED``, and is logged only
+        once. That value is cleared when the store's corosync.conf changes again.
         """
         why, file = self._store.published(REFUSED).get(self._store.node, b""), self._store.read(CONFIGURATION)
         data = file.data if file is not None else b""

@@ -1,8 +1,8 @@
 """Keeps the web interface's certificate when a node joins, so that browsers still trust it.
 
-An admin's own certificate (``pveproxy-ssl``) moves with the node. Otherwise, the certificate from before the
-join is kept as ``former-ssl`` in the node's folder, until ``take`` removes it. Connections from other nodes
-always see ``pve-ssl``, which the cluster's CA has signed.
+If an admin has installed a certificate (``pveproxy-ssl``), the node keeps it under the same name. If not, the
+node's previous certificate is saved as ``former-ssl`` in its folder, and is used until ``take`` removes it.
+Connections between nodes always use ``pve-ssl``, which the cluster's CA has signed.
 """
 
 from __future__ import annotations
@@ -54,9 +54,10 @@ async def keep_page_certificate(store: Store, notes: Mapping[str, str]) -> None:
 
 
 async def take(store: Store, node: str, who: str) -> bool:
-    """Delete a node's certificate from before its join, so that its web interface uses the cluster's.
+    """Delete the certificate that a node kept from before its join (``former-ssl``).
 
-    Returns whether there was such a certificate. Raises the errors of ``Store.transact``.
+    The node's web interface then uses the certificate that the cluster's CA has signed. Returns whether there
+    was a certificate to delete. Raises the errors of ``Store.transact``.
     """
     files = [store.read(f"nodes/{node}/{FORMER}.{end}") for end in ("pem", "key")]
     found = [file for file in files if file is not None]

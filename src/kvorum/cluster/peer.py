@@ -1,12 +1,12 @@
-"""Makes the calls that a joining node sends to a node of the cluster, its peer.
+"""Makes the API calls from a joining node to its peer, the cluster node that admits it.
 
 1. ``check_cluster`` asks whether this node can join, before anything is changed.
-2. ``RemotePeer.admit`` asks the peer to add this node. The peer checks the version, the name and the
+2. ``RemotePeer.admit`` asks the peer to add this node. The peer checks the protocol version, the name and the
    addresses again, because the cluster may have changed since the first call.
 3. ``RemotePeer.withdraw`` asks the peer to remove this node if the join has failed.
 
-The calls use root's password or a join token. The peer answers them in ``methods.admitting``, or in
-``methods.tokens`` if they use a token.
+The calls are authenticated with root's password or a join token. The peer answers them in
+``methods.admitting``, or in ``methods.tokens`` if they use a token.
 """
 
 from __future__ import annotations
@@ -36,10 +36,10 @@ _ADDRESS = re.compile(r"ring([0-7])_addr")
 async def check_cluster(
     remote: RemoteNode, node: str, own: Ring, secret: str | None, *, force: bool = False
 ) -> None:
-    """Raise ``Conflict`` with all reasons why ``node`` can't join with the addresses ``own``.
+    """Check that ``node`` can join with the addresses ``own``. If not, raise ``Conflict`` with all reasons.
 
     ``secret`` is the secret of a join token. If it is ``None``, ``remote`` must be logged in as root. With
-    ``force``, the cluster may already list a node with this name.
+    ``force``, the node is accepted even if the cluster already lists its name.
     """
     version, rows = await _information(remote, secret)
     refusals = clock_refusals(remote.host, remote.clock_ahead_s)
@@ -51,7 +51,7 @@ async def check_cluster(
     device = secret is None and await remote.call("GET", "/cluster/config/qdevice")
     if device and not LocalDevice(Paths.system()).installed():
         refusals.append("the cluster has a QDevice; run 'apt install corosync-qdevice' on this node first")
-    # A listed node without a certificate is from an interrupted join of this node, which may be repeated.
+    # If this node is listed but has no certificate, its earlier join was interrupted and may be repeated.
     if not force and any(row.get("name") == node and row.get("pve_fp") for row in rows):
         refusals.append(f"the cluster already has a node '{node}'; rename this node first")
     rings = {str(row.get("name")): _ring(row) for row in rows}
@@ -102,7 +102,10 @@ class RemotePeer:
     def __init__(
         self, remote: RemoteNode, node: str, parameters: Mapping[str, str], secret: str | None = None
     ) -> None:
-        """``secret`` is the secret of a join token. If it is ``None``, ``remote`` must be logged in."""
+        """Set up the calls for the join of ``node``.
+
+        ``secret`` is the secret of a join token. If it is ``None``, ``remote`` must be logged in.
+        """
         self._remote, self._node, self._parameters = remote, node, parameters
         self._secret = secret
 
@@ -136,11 +139,11 @@ class NotedPeer:
         self._node, self._notes, self._port = node, notes, port
 
     async def admit(self) -> dict[str, str]:
-        """Always fails: a join that was interrupted before the peer's answer is undone."""
+        """Raise ``KvorumError``. A join that was interrupted before the peer answered can only be undone."""
         raise KvorumError("the join was interrupted before the other node answered")
 
     async def withdraw(self) -> None:
-        """Ask the peer to remove this node from its node list. The join's secret replaces a login."""
+        """Ask the peer to remove this node from its node list. The join's secret authenticates the call."""
         try:
             host, fingerprint = self._notes["host"], self._notes["fingerprint"]
             form = {"node": self._node, "secret": self._notes["secret"]}

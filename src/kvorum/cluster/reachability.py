@@ -1,8 +1,8 @@
-"""Checks whether the cluster's nodes answer on every link, from the addresses that a new node will use.
+"""Checks whether a joining node can reach the cluster's nodes on every link.
 
 Corosync can't test the links before the node is a member. Without this check, a broken link might go
-unnoticed until the other link fails. The check connects to the port of the web interface. A refused
-connection also shows that the node is reachable.
+unnoticed until the other link fails. The check connects from the joining node's address on each link to the
+port of the web interface. A refused connection also counts as an answer.
 """
 
 from __future__ import annotations
@@ -33,9 +33,10 @@ async def silent_links(
 
 
 def reach_refusals(own: Ring, nodes: Mapping[str, Ring], silent: Mapping[str, list[int]]) -> list[str]:
-    """Returns why a node can't join with these addresses. Pure.
+    """Returns a refusal for each link on which a node of the cluster did not answer. Pure.
 
-    A node that answers on no link is assumed to be powered off and is ignored, unless no node answers at all.
+    A node that is silent on all links is assumed to be powered off, and is ignored. But if all nodes are
+    silent, all of them are reported.
     """
     off = [name for name, ring in nodes.items() if set(silent.get(name, ())) >= set(ring) & set(own)]
     asked = [name for name in nodes if name not in off] or list(nodes)

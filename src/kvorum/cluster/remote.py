@@ -29,7 +29,7 @@ async def peer_fingerprint(host: str, port: int = PORT, *, timeout: float = 10.0
     """Returns the SHA-256 fingerprint of a peer's certificate. Raises ``Unreachable``."""
     context = ssl.create_default_context()
     context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE  # only read here, for an admin to compare
+    context.verify_mode = ssl.CERT_NONE  # the certificate is only read, so that an admin can compare it
     try:
         async with asyncio.timeout(timeout):
             _, writer = await asyncio.open_connection(host, port, ssl=context)
@@ -122,7 +122,7 @@ class RemoteNode:
 
 
 def _watched(info: aiohttp.AddrInfoType) -> socket.socket:
-    """Returns a socket with TCP keepalive, which fails when its peer is silent for ``GONE_S`` (tcp(7)).
+    """Returns a socket that uses TCP keepalive to fail after ``GONE_S`` seconds without an answer (tcp(7)).
 
     A peer that has lost power sends nothing, not even a reset. Without keepalive, a caller would wait for the
     whole timeout.

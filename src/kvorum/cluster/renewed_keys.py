@@ -1,8 +1,10 @@
 """Renews the cluster's keys: the keys that sign login tickets, the CA's key, and the nodes' keys.
 
-Every node has all these keys, so anyone with a retired node or a stolen disk could forge tickets for root.
-One transaction changes all keys, and the daemons use them from the next connection on. ``corosync_key``
-renews Corosync's own key.
+Every node has a copy of all these keys. Until they are renewed, anyone with a retired node or a stolen disk
+can forge login tickets for root.
+
+One transaction changes all keys, and the daemons use the new keys for every new connection. Corosync's own
+key is renewed by ``corosync_key``.
 """
 
 from __future__ import annotations
@@ -18,9 +20,9 @@ _FORMER = "authkey.pub.old"
 
 
 async def renew_keys(store: Store, who: str) -> list[str]:
-    """Renew all keys, which ends all logins. Returns the nodes that have a new certificate.
+    """Renew all keys, which logs out all users. Returns the nodes that have a new certificate.
 
-    Raises ``NoQuorum``, and ``Conflict`` if one of the files was changed at the same time.
+    Raises ``NoQuorum`` without quorum, and ``Conflict`` if one of the files was changed at the same time.
     """
     now = datetime.datetime.now(datetime.UTC)
     tickets, authority = certificates.make_rsa(), certificates.make_authority(now)

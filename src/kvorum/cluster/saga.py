@@ -1,9 +1,11 @@
 """Runs a change that consists of several steps (a saga), so that the change is either completed or undone.
 
-Invariant: the journal always names each step that may have had an effect. If a step fails or the daemon dies
-before the plan's commit point, all begun steps are undone, the last one first. After the commit point, the
-remaining steps are repeated until they succeed. Steps and their undo actions are idempotent, because either
-may have been interrupted.
+A plan lists the steps and marks a commit point among them. If a step fails or the daemon dies before the
+commit point, all steps that have begun are undone in reverse order. After the commit point, the remaining
+steps are retried until they succeed.
+
+A journal on disk records the progress. Invariant: the journal always names each step that may have had an
+effect. Steps and their undo actions are idempotent, because either may be interrupted and run again.
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ class SequenceFailed(KvorumError):
 
 
 class Unfinished(KvorumError):
-    """A step after the commit point failed. The journal stays, and the daemon repeats the step."""
+    """A step after the commit point failed. The journal is kept, and the daemon retries the step."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +107,7 @@ def decide(plan: Plan[C], state: State) -> Action:
 
 
 def committed(plan: Plan[C], state: State) -> bool:
-    """Returns whether all steps before the commit point are done. Then the plan can only be completed."""
+    """Returns whether the plan has passed its commit point, and so can no longer be undone."""
     before = plan.steps[: plan.steps.index(plan.commit)]
     return not state.failure and all(step in state.finished for step in before)
 
@@ -113,13 +115,14 @@ def committed(plan: Plan[C], state: State) -> bool:
 def interrupted(plan: Plan[C], state: State, reason: str) -> State:
     """Returns the state in which an interrupted plan resumes.
 
-    A committed plan continues unchanged. Any other plan is marked as failed, so that its steps are undone.
+    A plan that has passed its commit point continues unchanged. Any other plan is marked as failed, so that
+    its steps are undone.
     """
     return state if committed(plan, state) or state.failure else replace(state, failure=reason)
 
 
 class Change(msgspec.Struct, frozen=True):
-    """The record of a plan on disk. Fields may only be added, because a later Kvorum must read it."""
+    """The record of a plan on disk. Never remove or rename a field: later Kvorum versions read the record."""
 
     kind: str
     """The kind of the plan, such as ``create`` or ``join``."""
@@ -163,12 +166,11 @@ async def carry_out(
     log: Callable[[str], None],
     state: State | None = None,
 ) -> None:
-    """Carry out a plan from ``state`` on. Raises ``SequenceFailed`` after a failed plan was undone.
+    """Carry out a plan, starting at ``state``. ``upon`` is the object that the steps work on.
 
-    ``upon`` is the object that the steps work on.
-
-    A cancellation before the commit point first undoes the begun steps. A failure after the commit point
-    raises ``Unfinished``, and the journal stays, so that the caller can continue from there.
+    If a step fails before the commit point, the steps that have begun are undone, and ``SequenceFailed`` is
+    raised. A cancellation before the commit point also undoes them. If a step fails after the commit point,
+    ``Unfinished`` is raised, and the journal is kept so that the caller can resume the plan.
     """
     state = state or State()
     cancelled: asyncio.CancelledError | None = None

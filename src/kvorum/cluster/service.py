@@ -100,7 +100,10 @@ def _warn(line: str) -> None:
 
 
 async def finish(cluster: Cluster, renaming: Renaming | None = None) -> bool:
-    """Finish or undo interrupted changes, and send withdrawals. Returns whether another attempt is needed."""
+    """Finish or undo an interrupted create, join, leave or rename, and withdraw failed joins at their peers.
+
+    Returns whether another attempt is needed.
+    """
     async with cluster.changing:
         try:
             await recover_leave(cluster, _warn)
@@ -117,7 +120,10 @@ async def finish(cluster: Cluster, renaming: Renaming | None = None) -> bool:
 
 
 async def _say_until_a_change_begins(cluster: Cluster, log: Callable[[str], None]) -> bool:
-    """Send withdrawals, but stop when a join begins: an old withdrawal must not cancel the new join."""
+    """Send the pending withdrawals of failed joins. Returns whether any are still pending.
+
+    Sending stops as soon as a new change begins, because an old withdrawal must not cancel a new join.
+    """
     cluster.begun.clear()
     said = asyncio.ensure_future(cluster.withdrawals.say(_say_withdrawal, log))
     begun = asyncio.ensure_future(cluster.begun.wait())
@@ -153,7 +159,8 @@ async def renew(store: Store, paths: Paths, every_s: float = RENEW_EVERY_S) -> N
             moved = False
             if changed.done():
                 now = place(changed.result())
-                # A create or join makes the files itself.
+                # Only a new address within the same cluster counts. A create or join makes its own
+                # certificate.
                 moved = all(before) and all(now) and before[0] == now[0] and before[1] != now[1]
                 before = now if all(now) else before
                 changed = asyncio.ensure_future(anext(memberships))
@@ -173,5 +180,5 @@ async def finish_device(changer: Changer) -> None:
     """Finish or undo an interrupted change of the QDevice. Raises ``KvorumError`` if it must be retried."""
     try:
         await recover_device(changer, _warn)
-    except SequenceFailed as error:  # it is undone, so nothing is left to do
+    except SequenceFailed as error:  # the change was undone, so nothing is left to do
         _logger.error("%s", error)

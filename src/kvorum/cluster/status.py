@@ -51,7 +51,7 @@ _FLAGS = (
 
 @dataclass(frozen=True, slots=True)
 class StatusNode:
-    """A member of the partition. ``address`` is the one on its first link."""
+    """A node in this node's partition. ``address`` is its address on its first link."""
 
     nodeid: int
     votes: int
@@ -111,7 +111,10 @@ def nodes_text() -> str:
 
 
 def _look_or_say_why() -> ClusterView:
-    """Like ``look``, but if Corosync is stopped, the error also names any address that this node lost."""
+    """Returns the cluster's state, like ``look``, but with a more helpful error if Corosync is stopped.
+
+    The error names any address from corosync.conf that this node no longer has.
+    """
     try:
         return look()
     except CorosyncGone as error:
@@ -133,7 +136,7 @@ def _missing_address() -> str:
 
 
 def look() -> ClusterView:
-    """Returns the cluster's state as the local Corosync sees it. Raises ``CorosyncGone`` if that is down."""
+    """Returns the cluster's state from the local Corosync. Raises ``CorosyncGone`` if Corosync is stopped."""
     seen: list[tuple[RingId, tuple[int, ...]]] = []
     with (
         Cmap() as cmap,
@@ -179,11 +182,16 @@ def explain_view(view: ClusterView, store: StoreAccess | None = None) -> Explana
 
 
 def store_word(etc_pve: Path, wait_s: float = STORE_S) -> tuple[StoreAccess, bool, dict[str, str], list[str]]:
-    """Reads from /etc/pve what ``pvecm status`` shows in addition to Corosync's state.
+    """Returns the information from /etc/pve that ``pvecm status`` shows in addition to Corosync's state.
 
-    Returns a tuple: whether the store is writable (and why not), whether HA has resources, the reason for
-    each refused edit of corosync.conf by node, and the warnings of all nodes. The warnings also say if nodes
-    run different versions of Kvorum. If the store hangs, the call returns after ``wait_s``.
+    The result is a tuple of four values:
+
+    1. whether the store is writable, and the reason if it is not;
+    2. whether HA has resources;
+    3. for each node that refused an edit of corosync.conf, the reason;
+    4. the warnings of all nodes, and another warning if nodes run different versions of Kvorum.
+
+    If the store hangs, the call returns after ``wait_s`` seconds.
     """
     read: list[tuple[bytes, bool, NodeVersions]] = []
     asking = threading.Thread(target=lambda: read.extend(_ask_store(etc_pve)), daemon=True)
@@ -227,7 +235,7 @@ def _noted_versions(etc_pve: Path) -> NodeVersions:
         try:
             found.append(NodeVersion(node, True, noted((etc_pve / note_path(node)).read_text())))
         except (OSError, UnicodeDecodeError):
-            continue  # it has not published a version yet
+            continue  # the node has not recorded a version yet
     return NodeVersions(tuple(found))
 
 
@@ -269,8 +277,9 @@ def nodes_block(view: ClusterView) -> str:
 def quorum_block(explanation: Explanation, more: Sequence[str] = (), first: str = "") -> str:
     """Returns the explanation of the quorum, which ``pvecm status`` prints after ``status_block``.
 
-    If this node itself has caused the loss of quorum, for example by losing its address, ``first`` says so.
-    That message replaces the advice to start other nodes, which would not help.
+    ``more`` contains sentences to append. If this node itself has caused the loss of quorum, for example by
+    losing its address, ``first`` contains a message that says so. That message replaces the usual advice to
+    start other nodes, which would not help.
     """
     said = [*explanation.sentences, *more]
     if first:

@@ -1,4 +1,4 @@
-"""Keeps the passwords of the storages that a joining node brings into the cluster (``guest_import``)."""
+"""Preserves the passwords of a joining node's storages when they are imported (see ``guest_import``)."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def storage_secrets(store: Store) -> dict[str, str]:
 
 
 async def keep_storage_secrets(store: Store, notes: Mapping[str, str]) -> None:
-    """Restore the secrets of the storages that this node brought into the cluster, from the join's journal.
+    """Copy the secrets of this node's imported storages from the join's journal to the cluster's store.
 
     Raises the errors of ``Store.transact``.
     """

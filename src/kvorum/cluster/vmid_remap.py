@@ -1,13 +1,13 @@
-"""Gives new ids to a joining node's guests whose ids the cluster already uses (``pvecm add --renumber``).
+"""Gives a joining node's guests new ids if the cluster already uses their ids (``pvecm add --renumber``).
 
 Renumbering is the first step of such a join, and is undone if the join fails. It changes a guest's
 configuration, including its snapshots, and renames the guest's volumes.
 
-Volumes that have the old id but appear in no configuration are renamed too, because they would otherwise seem
-to belong to the cluster's guest with that id. On a shared storage, such volumes may really belong to that
-guest, so they keep their names.
+A volume may have the old id in its name without appearing in any configuration. On a local storage, such a
+volume is renamed too, because it would otherwise seem to belong to the cluster's guest with that id. On a
+shared storage, the volume may really belong to the cluster's guest, so it keeps its name.
 
-The join's notes record all old and new names, so both the renumbering and its undo can be repeated.
+The join's journal records all old and new names, so both the renumbering and its undo can be repeated.
 """
 
 from __future__ import annotations
@@ -40,12 +40,12 @@ class Renumbering:
     volumes: Mapping[str, str] = field(default_factory=dict)
 
     def text(self) -> str:
-        """Returns the text for the join's notes."""
+        """Returns the mapping as JSON, for the join's journal."""
         return json.dumps({"vmids": dict(self.vmids), "volumes": dict(self.volumes)})
 
     @classmethod
     def read(cls, text: str) -> Renumbering:
-        """Parse the text from the join's notes."""
+        """Parse the JSON from the join's journal."""
         raw = json.loads(text)
         return cls(dict(raw["vmids"]), dict(raw["volumes"]))
 
@@ -57,7 +57,7 @@ class Renumbering:
         )
 
     def applied(self, configuration: str) -> str:
-        """Returns a guest's configuration with the new volume ids, also in its snapshots."""
+        """Returns a guest's configuration, including its snapshots, with the new volume ids."""
 
         def one(match: re.Match[str]) -> str:
             id = match["id"]
@@ -70,7 +70,10 @@ class Renumbering:
 
 
 def free_ids(clashing: Collection[str], taken: Collection[str]) -> dict[str, str]:
-    """Maps each id in ``clashing`` to the lowest free id. Raises ``Conflict`` if no id is left."""
+    """Returns a new id for each id in ``clashing``, using the lowest ids that are not in ``taken``.
+
+    Raises ``Conflict`` if no id is left.
+    """
     used, found, candidate = {int(vmid) for vmid in taken}, {}, FIRST
     for vmid in sorted(clashing, key=int):
         while candidate in used:
@@ -83,11 +86,13 @@ def free_ids(clashing: Collection[str], taken: Collection[str]) -> dict[str, str
 
 
 async def draft(storages: Storages, own: Mapping[str, str], taken: Collection[str]) -> Renumbering:
-    """Plans new ids and volume names for the node's guests whose ids are in ``taken``.
+    """Returns new ids and volume names for the node's guests whose ids are in ``taken``. Changes nothing.
 
-    ``own`` maps the guests' ids to their configurations. An id that owns a volume on any storage is not used
-    as a new id. Raises ``Conflict`` if a storage with the guests' disks does not answer or can't rename
-    volumes, or if a guest is a template. The error lists all such reasons.
+    ``own`` maps the guests' ids to their configurations. When new ids are chosen, any id that already has a
+    volume on a storage is skipped.
+
+    Raises ``Conflict`` if one of the guests is a template, or if a storage with their disks does not answer
+    or can't rename volumes. The error lists all such reasons.
     """
     clashing = [vmid for vmid in own if vmid in taken]
     if not clashing:

@@ -1,8 +1,8 @@
-"""Keeps withdrawals of failed joins that the peer has not received yet, and sends them again.
+"""Retries the withdrawal of a failed join until the admitting node (the peer) has received it.
 
-A withdrawal asks the admitting node (the peer) to remove this node from its list. After a failed join, this
-node is standalone again, but the peer may still list it and wait for its votes. So this node saves the
-withdrawal on disk, and resends it until the peer answers.
+After a failed join, this node is standalone again, but the peer may still list it and wait for its votes. A
+withdrawal asks the peer to remove this node from its node list. If the peer can't be reached, this node saves
+the withdrawal on disk, and resends it until the peer answers.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class Withdraw(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Withdrawal:
-    """A failed join that the peer has yet to undo. Times are in Unix seconds."""
+    """A request to the peer to undo a failed join of this node. ``since`` is in Unix seconds."""
 
     node: str
     host: str
@@ -44,7 +44,7 @@ class Withdrawal:
 
     @classmethod
     def of(cls, node: str, notes: Mapping[str, str]) -> Withdrawal | None:
-        """Builds the withdrawal from a join's notes. Returns ``None`` if a note is missing or invalid."""
+        """Returns the withdrawal for a join, or ``None`` if a value in its journal is missing or invalid."""
         try:
             name = Configuration.read(notes["configuration"]).cluster_name if "configuration" in notes else ""
             return cls(node, notes["host"], notes["fingerprint"], notes["secret"], name, time.time())
@@ -53,7 +53,7 @@ class Withdrawal:
 
 
 class Withdrawals:
-    """The list of withdrawals that still have to be sent, on disk."""
+    """The file with the withdrawals that still have to be sent."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -70,7 +70,10 @@ class Withdrawals:
         self._write([*(one for one in self.read() if one.host != withdrawal.host), withdrawal])
 
     def forget(self, cluster: str) -> None:
-        """Remove the withdrawals for this cluster, because a join succeeded."""
+        """Remove the withdrawals for ``cluster``, because this node has now joined it.
+
+        Withdrawals without a cluster name are removed too.
+        """
         self._write([one for one in self.read() if one.cluster not in (cluster, "")])
 
     async def say(self, withdraw: Withdraw, log: Callable[[str], None]) -> bool:
@@ -82,7 +85,7 @@ class Withdrawals:
                 await withdraw(one)
             except AuthenticationError as error:
                 if age_s < LATE_S and not one.cluster:
-                    left.append(one)  # the join request may still be waiting there
+                    left.append(one)  # the join request may still be queued at the peer
                 else:
                     log(f"{one.host} knows no join of this node: {error}")
             except (KvorumError, OSError) as error:

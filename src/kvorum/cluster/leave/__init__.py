@@ -1,1 +1,1 @@
-"""Removes a node from its cluster, at its own request or at that of another node, and cleans up after it."""
+"""Removes a node from its cluster and cleans up after it. A node can leave, or another node can remove it."""

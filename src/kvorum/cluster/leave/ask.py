@@ -1,7 +1,8 @@
 """Asks the other nodes whether they have removed this node. A node that is cut off has no other way to know.
 
-The request uses TLS, and verifies each node's name against the cluster's CA. It contains the fingerprint of
-this node's certificate, and the others answer only about the node with that certificate.
+The request uses TLS, and checks each node's certificate and name against the cluster's CA. This node
+identifies itself by the fingerprint of its own certificate. The answer only says whether the node with that
+fingerprint was removed.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ _LIMIT = aiohttp.ClientTimeout(total=5, connect=3)
 
 
 async def ask_if_removed(store: Store, port: int = PORT) -> Removed | None:
-    """Returns the first answer that says that this node was removed, or ``None`` if no node says so."""
+    """Ask all other nodes whether this node was removed. Returns the first confirmation, or ``None``."""
     authority, known = store.read(CA), own_fingerprint(store, store.node)
     others = [member for member in store.membership.members if member.name != store.node]
     if authority is None or not known or not others:

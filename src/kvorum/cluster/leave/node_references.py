@@ -1,7 +1,7 @@
 """Removes all references to one node from the cluster's files, and leaves the rest unchanged. Pure.
 
-A list of nodes just loses the node's name. An entry that names only this node is removed or disabled, because
-without the name it would apply to all nodes.
+If an entry lists several nodes, only the node's name is removed from the list. If an entry names only this
+node, the whole entry is removed or disabled, because an entry without any node would apply to all nodes.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class Names:
 
 
 def cleaned(path: str, text: str, names: Names) -> tuple[str, Notes]:
-    """Returns the text without the node, and a sentence for each change that admins should know about."""
+    """Returns a file's text without references to the node, and messages for admins about the changes."""
     cleaner = _CLEANERS.get(path)
     return cleaner(text, names) if cleaner else (text, [])
 
@@ -92,7 +92,10 @@ def _fencing(text: str, names: Names) -> tuple[str, Notes]:
 
 
 def _jobs(text: str, names: Names) -> tuple[str, Notes]:
-    """Disable the jobs that are restricted to the node. Without that option, they would run everywhere."""
+    """Disable the jobs that are restricted to the node, and remove their option ``node``.
+
+    If such a job stayed enabled without the option, it would run on every node.
+    """
     kept, notes = [], Notes()
     for id, lines in _split(text):
         if id and any(line.split()[:2] == ["node", names.node] for line in lines):

@@ -22,13 +22,19 @@ class Leaver:
     guests: tuple[str, ...]
     """The vmids whose configurations are in the node's folder."""
     joined: bool = True
-    """Whether the node's join has finished. This is known from its certificate, which a join creates last."""
+    """Whether the node's join has finished.
+
+    This is true if the node has a certificate, because a join creates the certificate last.
+    """
 
 
 def removal_refusals(
     configuration: Configuration, leaver: Leaver, self_name: str, *, force: bool = False
 ) -> list[str]:
-    """Returns why ``self_name`` can't remove a node. With ``force``, the node may still have guests."""
+    """Returns the reasons why the node ``self_name`` can't remove ``leaver`` from the cluster.
+
+    With ``force``, a node can be removed even if it still has guests.
+    """
     node = leaver.node
     if node == self_name:
         return [f"Cannot delete myself from cluster! Run 'pvecm leave' on '{node}' instead"]
@@ -51,8 +57,8 @@ def leave_refusals(
 ) -> list[str]:
     """Returns why a node can't leave by itself. ``present`` names the online nodes, including this one.
 
-    A node that the cluster has already ``removed`` may always leave, even with guests, because its copies of
-    the guests' configurations are outdated.
+    ``removed`` means that the cluster has already removed the node. Such a node may always leave, even with
+    guests, because its copies of the guests' configurations are outdated.
     """
     node = leaver.node
     if configuration is None or (configuration.node(node) is None and not removed):

@@ -139,9 +139,10 @@ def _without_rights(text: str, guests: tuple[str, ...]) -> str:
 
 
 def _secrets_dropped(store: Store, before: str, after: str, notes: list[str]) -> list[Operation]:
-    """Returns the operations that delete the secrets of storages that are in ``before`` but not ``after``.
+    """Returns the operations that delete the secrets of removed storages.
 
-    The password of a restic repository stays: it may be the only key to the backups of the node's guests.
+    ``before`` and ``after`` are the old and the new text of storage.cfg. The password of a restic repository
+    is kept, because it may be the only key to the backups of the node's guests.
     """
     kept = {entry.id for entry in StorageConfig.parse(after).entries}
     operations: list[Operation] = []
@@ -160,7 +161,7 @@ def _secrets_dropped(store: Store, before: str, after: str, notes: list[str]) ->
 
 
 def _records_dropped(store: Store, node: str, expect: list[Expect]) -> list[Operation]:
-    """Remove the node's fencing record, and the records of its guests' failovers."""
+    """Returns the operations that delete the node's fencing record and its guests' failover records."""
     paths = (f"ha/fence/{node}", *(f"{failover.FOLDER}/{vmid}" for vmid in guests_of(store, node)))
     files = [file for path in paths if (file := store.read(path)) is not None]
     expect += map(Expect.of, files)
@@ -180,8 +181,8 @@ def _remembered(store: Store, node: str, who: str, now: float, expect: list[Expe
 def _tokens_forgotten(store: Store, node: str, expect: list[Expect]) -> list[Operation]:
     """Returns the operations that delete the tokens with which the node joined.
 
-    Such a token could otherwise withdraw the join of a later node with the same name. A node whose join never
-    finished keeps its token, so that it can try again.
+    If another node later joined under the same name, an old token could be used to withdraw that join. A node
+    whose join never finished keeps its token, so that it can try again.
     """
     file = store.read(join_token.FILE)
     if file is None or not own_fingerprint(store, node):

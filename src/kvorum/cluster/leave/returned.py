@@ -1,7 +1,7 @@
-"""Detects that the cluster removed this node while it was away, and then stops its Corosync.
+"""Detects that the cluster removed this node while it was offline, and then stops its Corosync.
 
-While the node has no quorum, it asks the others after each change of the membership, and every ``AGAIN_S``
-seconds.
+While this node has no quorum, it asks the other nodes whether it was removed. It asks after each change of
+the membership, and every ``AGAIN_S`` seconds.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _logger = logging.getLogger(__name__)
 
 
 async def watch_for_removal(cluster: Cluster, again_s: float = AGAIN_S) -> None:
-    """Wait until another node says that this one was removed, then mark it as removed and stop Corosync."""
+    """Watch for this node's removal from the cluster. If it happens, record it and stop Corosync."""
     store, host = cluster.store, cluster.host
     memberships = store.watch_membership()
     changed = asyncio.ensure_future(anext(memberships))

@@ -1,8 +1,9 @@
 """Makes this node leave its cluster, step by step, and continues a leave that was interrupted.
 
-The commit point is the transaction that removes the node from corosync.conf. The node makes this transaction
+The first step is a transaction that removes the node from corosync.conf. The node sends this transaction
 itself, while it is still a member. If the store's answer is lost, the node asks the other nodes whether the
-transaction took effect. All later steps are repeated until they succeed.
+transaction took effect. Once it has taken effect, the leave can't be undone, and all later steps are retried
+until they succeed.
 """
 
 from __future__ import annotations
@@ -109,11 +110,11 @@ async def recover_leave(cluster: Cluster, log: Log) -> None:
 
 
 async def _outcome(cluster: Cluster) -> None:
-    """Wait until it is certain that this node was removed from corosync.conf.
+    """Wait for confirmation that this node was removed from corosync.conf.
 
-    Raises ``Conflict`` if the node is certainly still a member. Raises ``DeadlineExceeded`` if no other node
-    answered. In that case this node stays unchanged, and learns the outcome as soon as it reaches another
-    node.
+    Raises ``Conflict`` if the node turns out to be still a member. Raises ``DeadlineExceeded`` if there is no
+    confirmation in time. After such a timeout, this node stays unchanged, and learns the outcome as soon as
+    it reaches another node.
     """
     store = cluster.store
     loop = asyncio.get_running_loop()
@@ -127,7 +128,7 @@ async def _outcome(cluster: Cluster) -> None:
             except KvorumError:
                 continue
             if store.read("corosync.conf") is None:
-                return  # it was the last node
+                return  # this node was the last one in the cluster
             raise Conflict("the cluster changed at the same time, and this node is still in it; try again")
         await asyncio.sleep(_LOOK_EVERY_S)
     raise DeadlineExceeded(

@@ -1,14 +1,16 @@
-"""Plans a change of one link as a sequence of versions that Corosync can apply at run time. Pure.
+"""Plans a change of one link as a sequence of corosync.conf versions that a running Corosync accepts. Pure.
 
-Corosync can add and remove a link while it runs, but can't change its addresses ("To reconfigure an interface
-it must be deleted and recreated"). So a change of an address removes the link and adds it again. Link 0 can't
-be removed, because Corosync identifies nodes and counts their votes by ring0_addr (3.1.7 says: "configuration
-error: nodelist or quorum.expected_votes must be configured"). To change its address on link 0, a node leaves
-the configuration for a moment (``readdress``).
+Corosync can add and remove a link while it runs, but can't change the link's addresses ("To reconfigure an
+interface it must be deleted and recreated"). So, to change an address, Kvorum removes the link and adds it
+again.
+
+Link 0 can't be removed, because Corosync identifies nodes and counts their votes by ring0_addr. Without it,
+Corosync 3.1.7 reports "configuration error: nodelist or quorum.expected_votes must be configured". To change
+a node's address on link 0, Kvorum briefly removes the node from the configuration instead (``readdress``).
 
 A change therefore consists of one or two new versions of corosync.conf, and all nodes apply each one before
 the next. Invariant: no version changes an address in place. A change can be continued or undone from any
-intermediate version, because each step is computed from the present configuration and the wanted addresses.
+intermediate version, because each step is computed from the current configuration and the wanted addresses.
 """
 
 from __future__ import annotations
@@ -46,7 +48,7 @@ class Change:
 
     @property
     def aside(self) -> str:
-        """The node that is taken out of corosync.conf during the change. Empty except in ``Readdress``."""
+        """The node that is temporarily removed from corosync.conf, or "". Only ``Readdress`` removes one."""
         return ""
 
     def reached(self, now: Configuration) -> bool:
@@ -57,7 +59,8 @@ class Change:
     def next_version(self, now: Configuration) -> Configuration | None:
         """Returns the next version of corosync.conf, or ``None`` if the change is complete.
 
-        Raises ``ValueError`` if the cluster no longer has the nodes that the change is for.
+        Raises ``ValueError`` if nodes have joined or left since the change was planned, so that the link
+        can't be added with the planned addresses.
         """
         if self.reached(now):
             return None
@@ -94,7 +97,10 @@ def addresses_of(configuration: Configuration, link: int) -> dict[str, str]:
 
 
 def ending(now: Configuration, change: Change) -> Change:
-    """Returns how to finish an interrupted change: the change itself if it is complete, else its reverse."""
+    """Returns the change that cleans up after an interrupted ``change``.
+
+    If all of its versions were written, this is ``change`` itself. If not, it is the reverse change.
+    """
     return change if change.reached(now) else change.back
 
 
@@ -105,7 +111,10 @@ def added(now: Configuration, link: int, addresses: Mapping[str, str], priority:
 
 
 def moved(now: Configuration, link: int, node: str, address: str, priority: int | None) -> Change:
-    """Returns the change of a node's address on a link, and of the link's priority if one is given."""
+    """Returns the change that gives a node a new address on a link.
+
+    If ``priority`` is given, the change also sets the link's priority.
+    """
     before, options = addresses_of(now, link), now.link_options(link)
     after = options if priority is None else {**options, "knet_link_priority": str(priority)}
     return Change(link, before, {**before, node: address}, options, after)

@@ -1,6 +1,8 @@
-"""Carries out a change of a link: checks it, writes each version, waits for the link, or undoes the change.
+"""Carries out a change of a Corosync link, and undoes the change if it fails.
 
-The transaction that writes the first version of corosync.conf also records the pending change in the store.
+The module checks the change, writes each new version of corosync.conf, and waits until the link connects the
+nodes. The transaction that writes the first version also records the pending change in the store.
+
 The node that began a change finishes it, if necessary after a restart of its daemon. If that node is offline,
 another node finishes the change.
 """
@@ -27,7 +29,7 @@ from kvorum.store import Delete, Expect, File, Operation, Store, Write
 CONNECT_S = 15.0
 """Seconds in which all nodes have to connect over the new addresses."""
 ASIDE_TIMES = 3
-"""The factor by which ``CONNECT_S`` is extended if a node's Corosync has to restart."""
+"""The multiplier for ``CONNECT_S`` when an address on link 0 changes, which restarts a node's Corosync."""
 _LOOK_S = 0.3
 _ATTEMPTS = 10
 CHECK = "/kvorum/nodes/{node}/links/check"
@@ -35,7 +37,7 @@ ADDRESSES = "/kvorum/nodes/{node}/links/addresses"
 CONNECTED = "/kvorum/nodes/{node}/links/connected"
 
 Followed = Callable[[int], Awaitable[list[str]]]
-"""A function that waits until all present nodes run a config_version, and returns the nodes that don't."""
+"""A function that waits until all online nodes run a config_version, and returns the nodes that don't."""
 
 
 class Relinker:
@@ -55,7 +57,7 @@ class Relinker:
         self._connect_s = connect_s
         self._alone = asyncio.Lock()
         self._left = asyncio.Event()
-        """Wakes the recovery. Set when a change on this node has ended, or the membership has changed."""
+        """Wakes ``tend``. Set when a link change on this node has ended, or the membership has changed."""
 
     # Checks before a change
 
@@ -83,10 +85,10 @@ class Relinker:
             raise Conflict("\n".join(found))
 
     async def _there_already(self, change: Readdress) -> set[str]:
-        """Returns a set with the node whose address changes if it already answers at its new address.
+        """Check whether the node whose address changes already answers at its new address.
 
-        Otherwise, the set is empty. A node that answers at its new address fetches the new corosync.conf from
-        the other nodes by itself.
+        Returns a set with that node's name if it answers, else an empty set. A node that answers at its new
+        address fetches the new corosync.conf from the other nodes by itself.
         """
         own = change.after.get(self._store.node)
         if own is None or change.aside == self._store.node:
@@ -95,10 +97,11 @@ class Relinker:
         return set() if unreached else {change.aside}
 
     async def _unreached(self, change: Change, online: set[str], there: set[str]) -> list[str]:
-        """Tests all connections from and to the new addresses, and returns the errors.
+        """Test all connections from and to the new addresses, and return the errors.
 
-        The nodes in ``there`` already answer at their new address. A failed API request to one of these nodes
-        is ignored, because the request goes to the old address, which the node may have lost.
+        Each online node is asked over the API to run its part of the test. The nodes in ``there`` already
+        answer at their new address. A failed API request to one of them is ignored, because the request goes
+        to the old address, which the node may have lost.
         """
 
         async def ask(node: str) -> list[str]:
@@ -121,7 +124,7 @@ class Relinker:
         return [line for lines in found for line in lines]
 
     async def _cut_off(self, now: Configuration, link: int, online: set[str]) -> list[str]:
-        """Returns a sentence for each pair of nodes that only this link connects."""
+        """Returns a refusal for each pair of nodes whose only working link is ``link``."""
         found = []
         for node, connected in (await self._connections(online)).items():
             for other in sorted(online - {node}):
@@ -155,7 +158,7 @@ class Relinker:
         await self._end(who)
 
     async def _back(self, change: Change, who: str, log: Log, error: BaseException) -> None:
-        """Undo a failed change. If there is no quorum for that, ``tend`` recovers the change later."""
+        """Undo a failed change. If the cluster has no quorum now, ``tend`` finishes or undoes it later."""
         if isinstance(error, OutcomeUnknown):
             await self._store.transact((), who=who)  # the local copy is up to date after this
         under = self.under_way()
@@ -166,7 +169,10 @@ class Relinker:
         await self._end(who)
 
     async def tend(self, log: Log) -> None:
-        """Finish interrupted changes until cancelled: this node's own, and those of nodes that are off."""
+        """Finish or undo interrupted link changes in the background, until cancelled.
+
+        This covers the changes that this node began, and those of nodes that are offline.
+        """
         recovery = Recovery(self._store.watch_membership)
         recovery.register("an interrupted change of links", lambda: self._finish(log), self._left)
         async with asyncio.TaskGroup() as group:
@@ -175,9 +181,9 @@ class Relinker:
                 self._left.set()
 
     async def _finish(self, log: Log) -> None:
-        """Finish an interrupted change, unless this node is making a change right now.
+        """Finish or undo an interrupted change. Does nothing while this node is making a link change.
 
-        The end of the running change sets ``_left``, which triggers another call.
+        When the running change ends, it sets ``_left``, so this method is called again.
         """
         if self._store.membership.cluster is None or self._alone.locked():
             return
@@ -206,7 +212,7 @@ class Relinker:
             raise KvorumError(str(error)) from None
 
     async def take_over(self, log: Log) -> None:
-        """Finish the change of a node that is off or no longer in the cluster."""
+        """Finish or undo a pending change if the node that began it is offline or has left the cluster."""
         async with self._alone:
             under = self.under_way()
             if under is not None and under.node not in self._online():
@@ -237,10 +243,10 @@ class Relinker:
     async def _go(
         self, change: Change, who: str, log: Log, *, begins: bool = False, back: bool = False
     ) -> None:
-        """Write the change's versions one by one, and wait after each until all present nodes run it.
+        """Write each version of corosync.conf for the change, and wait until all online nodes run it.
 
-        Raises ``KvorumError`` if a node does not run a version in time. With ``back``, which is set for an
-        undo or a recovery, such a delay is only logged.
+        Raises ``KvorumError`` if a node does not run a version in time. During an undo or a recovery
+        (``back``), such a delay is only logged.
         """
         for _ in range(_ATTEMPTS):
             file, now = self._configured()
@@ -286,7 +292,7 @@ class Relinker:
                 await self._store.transact([Delete(FILE)], who=who)
 
     async def _connected(self, change: Change) -> None:
-        """Wait until all present nodes are connected over the link. Raises ``KvorumError`` on timeout."""
+        """Wait until all online nodes are connected over the link. Raises ``KvorumError`` on timeout."""
         if not change.after:
             return
         loop = asyncio.get_running_loop()
@@ -316,7 +322,7 @@ class Relinker:
                     f"{what} within {patience_s:g} s "
                     f"(UDP port {5405 + change.link} between its addresses must be open)"
                 )
-            await asyncio.sleep(_LOOK_S)  # Corosync has no event for this
+            await asyncio.sleep(_LOOK_S)  # Corosync sends no event when a link connects
 
     async def _connections(self, online: set[str]) -> Mapping[str, Mapping[str, set[int]]]:
         """Returns the connected links as ``{node: {peer: link numbers}}``, from each node's own Corosync."""
@@ -332,10 +338,11 @@ class Relinker:
         return dict(await asyncio.gather(*(ask(node) for node in sorted(online))))
 
     async def _quorate_without(self, change: Change, now: Configuration) -> None:
-        """Regain quorum in a cluster of two if the other node has not returned after its address change.
+        """Regain quorum in a two-node cluster if the other node has not returned after its address change.
 
-        This node subtracts the other node's votes from the expected votes, as ``withdrawing`` does. That is
-        safe, because the other node has no majority under any version of corosync.conf (``judge``).
+        This node subtracts the missing node's votes from the expected votes, as ``methods.withdrawing`` does.
+        This is safe, because ``judge`` has ensured that the missing node alone has no majority under any
+        version of corosync.conf.
         """
         if self._store.membership.quorate or not change.aside or change.aside in self._online():
             return

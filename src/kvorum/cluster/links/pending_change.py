@@ -1,7 +1,7 @@
-"""Records a link change that was begun, for the node that has to finish it. Pure.
+"""Defines the record of a link change in progress, from which an interrupted change is recovered. Pure.
 
-The record is in the store and not in this node's intent log, so that another node can finish the change if
-this one is off. Later versions of Kvorum must be able to read it, so its fields stay as they are.
+The record is kept in the store rather than in a local journal, so that another node can finish the change if
+this one is off. Don't change its fields, because later versions of Kvorum must be able to read it.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class UnderWay:
 
 
 class _Record(msgspec.Struct):
-    """The fields that the record has besides those of the change."""
+    """The fields of the stored record that ``UnderWay.read`` needs before it can decode the change itself."""
 
     node: str
     listed: object = None

@@ -1,7 +1,7 @@
 """Checks whether nodes reach each other at new addresses, before Corosync uses them.
 
-Each node connects from its own address to the others' addresses, and accepts only the expected node's
-certificate, because another machine may answer at an address.
+Each node opens TLS connections from its own address to the other nodes' addresses. It checks that each
+certificate belongs to the expected node, because a different machine may answer at an address.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ REACH_S = 4.0
 
 
 async def look_from_here(store: Store, own: str, others: Mapping[str, str], port: int = PORT) -> list[str]:
-    """Connects from this node's address ``own`` to other nodes, and returns a message for each failure.
+    """Connect from this node's address ``own`` to other nodes, and return a message for each failure.
 
     ``others`` maps node names to the addresses to test.
     """

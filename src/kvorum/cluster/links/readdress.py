@@ -1,13 +1,16 @@
-"""Changes a node's address on link 0, by which Corosync identifies it. Pure.
+"""Plans the change of a node's address on link 0, the address by which Corosync identifies the node. Pure.
 
-The change takes two versions of corosync.conf. The first version removes the node, and the node stops its
-Corosync as soon as its store has that version. The second version adds the node again with the new address;
-its id, its votes and its addresses on other links stay the same. The node fetches that version and starts
-Corosync with it. Its guests keep running, and its /etc/pve is read-only for these seconds.
+The change takes two versions of corosync.conf:
 
-Invariant: the node's Corosync always runs with the address on link 0 that the others have for it, unless the
-node is alone in its partition. The two partitions can't both be quorate: each step changes the votes of one
-node (``judge``), and under the old version, the node that has left has no majority.
+1. The first version removes the node. The node stops its Corosync as soon as its store has that version.
+2. The second version adds the node again with the new address. Its id, its votes and its addresses on other
+   links stay the same. The node fetches that version and starts Corosync with it.
+
+For the few seconds in between, the node's /etc/pve is read-only, but its guests keep running.
+
+Invariant: whenever the node is connected to other nodes, they all agree on its address on link 0. While the
+node is separated from the others, the two sides can't both have quorum. Each version changes the votes of
+only one node (checked by ``judge``), and the node alone has no majority under the old version.
 """
 
 from __future__ import annotations
@@ -107,14 +110,18 @@ def refusals(now: Configuration, change: Readdress, here: str, present: Set[int]
 
 
 def stands_aside(change: Change, node: str, now: Configuration) -> bool:
-    """Returns whether a node has to wait without Corosync until the others list it again."""
+    """Returns whether ``change`` has temporarily removed ``node`` from corosync.conf.
+
+    The node must keep its Corosync stopped until it is listed again.
+    """
     return bool(change.aside) and change.aside == node and now.node(node) is None
 
 
 def counted_present(change: Change, new: Configuration, online: Mapping[str, int]) -> frozenset[int]:
-    """Returns the ids of the nodes that ``judge`` should count as present for the version ``new``.
+    """Returns the ids of the nodes that ``judge`` should count as online for the version ``new``.
 
-    The node whose address changes counts only if the version lists it, since it is expected to return.
+    The node whose address changes is a special case. If ``new`` lists it, it counts as online, because it is
+    expected to return. If ``new`` omits it, it does not count.
     """
     ids = {nodeid for name, nodeid in online.items() if name != change.aside}
     listed = new.node(change.aside) if change.aside else None

@@ -1,4 +1,4 @@
-"""Changes a node's name in its operating system: the host name, /etc/hosts, and files with its name."""
+"""Changes a node's name in its operating system: in the host name, /etc/hosts, and RRD file names."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class LocalName:
         return f"{new}{dot}{domain}" if dot and domain and domain != "localdomain" else new
 
     def take(self, old: str, new: str) -> None:
-        """Use the name ``new`` from now on, also after a reboot. Can be repeated after an interruption."""
+        """Change the host name from ``old`` to ``new`` permanently. Can be repeated after an interruption."""
         durable.write(self._marker, naming_text(old, new).encode(), 0o644)
         file = self._etc / "hosts"
         if file.exists():
@@ -73,7 +73,10 @@ class LocalName:
             await self._host.restart_corosync()
 
     def forget_marker(self) -> None:
-        """Remove the rename marker, which let the store start under either name (``store.rename_marker``)."""
+        """Remove the marker file that allows the store to start under the old or the new name.
+
+        See ``kvorum.store.rename_marker``.
+        """
         self._marker.unlink(missing_ok=True)
 
 

@@ -1,7 +1,7 @@
 """Replaces a node's name in the cluster's files, and leaves the rest unchanged. Pure.
 
-The list of former names, ``renamed-nodes.json``, lets task ids, bookmarks and scripts with an old name still
-find the node, as long as no other node has that name.
+The file ``renamed-nodes.json`` lists former names. With this list, task ids, bookmarks and scripts that use
+an old name still find the node, as long as no other node has that name.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ KEPT = 100
 """The maximum number of former names in the list. Beyond that, the oldest are dropped."""
 _HOST = re.compile(r"[^\s,]+")
 _BY_NODE = ("node_status", "node_request")
-"""The JSON objects whose keys are nodes."""
+"""The JSON fields that hold an object with node names as its keys."""
 _NODE_FIELDS = ("node", "source", "target", "master_node", "maintenance_node", "failed_nodes")
-"""The JSON fields whose values are nodes."""
+"""The JSON fields whose values are node names."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,13 +44,19 @@ def read_former(text: str) -> tuple[FormerName, ...]:
 
 
 def with_former(text: str, former: FormerName) -> str:
-    """Returns the list's text with one more name. A former name that is in use again is dropped."""
+    """Returns the text of ``renamed-nodes.json`` with the entry ``former`` added.
+
+    If the node's new name is listed as a former name, that entry is dropped.
+    """
     rows = [row for row in read_former(text) if row.old not in (former.old, former.new)]
     return json.dumps([asdict(row) for row in [*rows, former][-KEPT:]], indent=1) + "\n"
 
 
 def present_name(text: str, name: str) -> str:
-    """Returns the current name of the node that was once called ``name``, or ``name`` if there is none."""
+    """Returns the current name of the node that was once called ``name``.
+
+    If ``name`` is not in the list of former names, it is returned unchanged.
+    """
     now = {row.old: row.new for row in read_former(text)}
     for _ in now:
         name = now.get(name, name)
@@ -65,7 +71,10 @@ def renamed(path: str, text: str, old: str, new: str) -> str:
 
 
 def hosts(text: str, old: str, new: str) -> str:
-    """Replace the name in /etc/hosts (hosts(5)), with or without a domain. Comments stay."""
+    """Returns the text of /etc/hosts (hosts(5)) with the node's new name.
+
+    The name is replaced both alone and in front of a domain. Comments stay unchanged.
+    """
 
     def word(match: re.Match[str]) -> str:
         name, dot, domain = match[0].partition(".")
@@ -81,7 +90,7 @@ def hosts(text: str, old: str, new: str) -> str:
 
 
 def _lists(text: str, old: str, new: str) -> str:
-    """Rename the node in sections with ``nodes a,b:2``."""
+    """Rename the node in lines that list nodes, such as ``nodes a,b:2``."""
 
     def line(one: str) -> str:
         match = re.fullmatch(r"(\s+nodes\s+)(.*?)(\s*)", one, re.DOTALL)
@@ -94,7 +103,7 @@ def _lists(text: str, old: str, new: str) -> str:
 
 
 def _values(*keys: str) -> Callable[[str, str, str], str]:
-    """Returns a function that renames the node in sections with ``key NODE``."""
+    """Returns a function that renames the node in lines of the form ``KEY NODE``, for the given ``keys``."""
 
     def change(text: str, old: str, new: str) -> str:
         pattern = re.compile(rf"(\s+(?:{'|'.join(keys)})\s+){re.escape(old)}(\s*)", re.DOTALL)
@@ -109,7 +118,7 @@ def _values(*keys: str) -> Callable[[str, str, str], str]:
 
 
 def _users(text: str, old: str, new: str) -> str:
-    """Rename the node in the ACL entries for ``/nodes/NODE`` and below it."""
+    """Rename the node in the ACL entries for ``/nodes/NODE`` and the paths below it."""
 
     def line(one: str) -> str:
         parts = one.split(":")

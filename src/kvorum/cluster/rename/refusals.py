@@ -10,7 +10,7 @@ from kvorum.corosync import Configuration
 
 @dataclass(frozen=True, slots=True)
 class Facts:
-    """The state of the node that is to be renamed, and of the others as it sees them."""
+    """The state of the node that is to be renamed, including its view of the cluster."""
 
     node: str
     hostname: str
@@ -19,7 +19,7 @@ class Facts:
     """The names below /etc/pve/nodes."""
     online: Collection[str]
     running: Sequence[str] = ()
-    """The tasks that are running on the node, by type and id."""
+    """The tasks that are running on the node, each as ``TYPE ID``."""
     migrating: Sequence[str] = ()
     """The vmids of all guests in the cluster whose configurations are locked for a migration."""
     ha_armed: bool = False

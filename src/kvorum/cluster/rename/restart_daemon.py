@@ -9,16 +9,16 @@ from kvorum.systemd import Systemd
 
 UNIT = "pvedaemon.service"
 END_S = 30.0
-"""Seconds that systemd has to stop this daemon."""
+"""Seconds to wait for systemd to stop this daemon, after the restart was requested."""
 _logger = logging.getLogger(__name__)
 _under_way: set[asyncio.Task[None]] = set()
 
 
 def restart_daemon(after_s: float, changing: asyncio.Lock) -> None:
-    """Restarts this daemon through systemd after a delay.
+    """Restart this daemon through systemd after a delay.
 
-    ``changing`` is locked while the node's cluster changes, for example during ``pvecm leave``. The restart
-    waits for the end of such a change, and then holds the lock so that no new change can begin.
+    The lock ``changing`` is held while this node creates, joins or leaves a cluster, or is renamed. The
+    restart waits for the end of such a change, and then holds the lock so that no new change can begin.
     """
 
     async def restart() -> None:

@@ -1,12 +1,15 @@
-"""Renames this node, step by step, and continues a renaming that was interrupted.
+"""Renames this node, step by step, and continues a renaming that was interrupted. Guests keep running.
 
-The commit point is the transaction in the store, which the node makes itself while it is a member. If the
-outcome of the transaction is unknown, the node looks it up in the store. If the node has no quorum, for
-example because its Corosync has exited with an outdated version, it asks the other nodes instead. All later
-steps are repeated until they succeed. Guests keep running.
+The first step is a transaction that renames the node in the store. The node sends this transaction itself,
+while it is a member. Once the transaction has taken effect, the renaming can't be undone, and all later steps
+are retried until they succeed.
 
-If the node loses power between two steps, its host name may not be in corosync.conf. A marker file records
-both names of the node, so that its store starts with either (``kvorum.store.rename_marker``).
+If the store's answer is lost, the node reads the store to learn whether the transaction took effect. That
+requires quorum, which the node lacks if, for example, its Corosync has exited because of an outdated
+corosync.conf. Without quorum, the node asks the other nodes instead.
+
+If the node loses power between two steps, its host name may differ from its name in corosync.conf. A marker
+file records both names, so that the store can start under either one (``kvorum.store.rename_marker``).
 """
 
 from __future__ import annotations
@@ -108,7 +111,7 @@ RENAME = Plan(
 
 
 async def rename_node(what: Renaming, new: str, who: str, log: Log) -> None:
-    """Rename this node. Raises ``SequenceFailed`` if it keeps its name."""
+    """Rename this node. Raises ``SequenceFailed`` if the renaming fails and the node keeps its old name."""
     old = what.cluster.store.node
     notes = {"old": old, "new": new, "who": who, "nodeid": str(_nodeid(what.cluster, old))}
     async with changing(what.cluster):
@@ -116,7 +119,10 @@ async def rename_node(what: Renaming, new: str, who: str, log: Log) -> None:
 
 
 async def recover_rename(what: Renaming, log: Log) -> bool:
-    """Finish or undo a renaming that a stop of the daemon interrupted. Returns whether it was finished."""
+    """Finish or undo a renaming that was interrupted when the daemon stopped.
+
+    Returns whether a renaming was finished.
+    """
     found = what.cluster.journal.load()
     if found is None or found[0] != RENAME.kind:
         return False
@@ -134,15 +140,15 @@ async def recover_rename(what: Renaming, log: Log) -> bool:
 
 
 def addresses_here() -> Sequence[str]:
-    """Returns the addresses that the node's certificate names."""
+    """Returns the addresses to put into this node's certificate."""
     return local_addresses()
 
 
 async def _happened(what: Renaming, notes: dict[str, str]) -> bool:
-    """Returns whether the cluster knows the node by its new name. Waits until that is certain.
+    """Returns whether the transaction that renames this node took effect. Waits until the answer is certain.
 
-    The new name in any node's corosync.conf proves that the renaming happened. Only an up-to-date store can
-    prove that it did not.
+    The answer is yes as soon as any node's corosync.conf has the new name. The answer is no only if this
+    node's store is up to date and lacks the new name.
     """
     store = what.cluster.store
     while True:
@@ -174,7 +180,7 @@ async def _asked(what: Renaming, node: str) -> str:
 
 
 def _newest(texts: Sequence[str], notes: dict[str, str]) -> str:
-    """Returns the newest of the corosync.conf ``texts`` that lists this node under its new name, or ""."""
+    """Returns the newest corosync.conf in ``texts`` in which this node has its new name, or "" if none."""
     found = []
     for text in texts:
         try:
@@ -203,7 +209,10 @@ async def _forget_folder(cluster: Cluster, old: str, who: str) -> None:
 
 
 def _emptied(store: Store, path: str) -> list[Operation]:
-    """Returns the operations that delete a folder tree, or none if the tree has files or does not exist."""
+    """Returns the operations that delete a tree of empty folders.
+
+    The list is empty if the tree contains a file or does not exist.
+    """
     parent, _, name = path.rpartition("/")
     if name not in store.names(parent):
         return []

@@ -1,4 +1,4 @@
-"""Finds a rename that is running on any node, in the tasks that the nodes publish."""
+"""Finds a rename that is running on any node, by searching the task lists that the nodes publish."""
 
 from __future__ import annotations
 
@@ -10,16 +10,17 @@ from kvorum.tasks.cluster_tasks import cluster_rows
 from kvorum.tasks.record import kind, record_of
 
 TASK = "noderename"
-"""The type of a rename's task. The task's node is the old name, and its id is the new name."""
+"""The task type of a rename. In the task's UPID, ``node`` is the old name and ``id`` is the new name."""
 LONGEST_S = 300
-"""Seconds after which a rename without a known result no longer counts as running."""
+"""The maximum age, in seconds, at which a rename task with an unknown result still counts as running."""
 
 
 def running_rename(store: Store) -> Upid | None:
     """Returns the task of a running rename, or ``None``.
 
-    The node's old name goes offline during a rename, so the task list shows an unknown result for the task.
-    That row stays in the list. The node publishes the real result under its new name.
+    The task list can have two rows for one rename. The row under the node's old name keeps an unknown result,
+    because that name goes offline during the rename. The node publishes the real result in a second row under
+    its new name.
     """
     tasks = [record_of(row) for row in cluster_rows(store) if row["type"] == TASK]
     ended = {task.upid for task in tasks if kind(task) not in ("running", "unknown")}
