@@ -1,7 +1,7 @@
 """Admits a node that asks to join, and lists it in corosync.conf.
 
-Nodes are admitted one at a time: a second node waits until the first has joined. The module ``admission``
-decides whether a node may join.
+Nodes are admitted one at a time: a second node waits up to ``TURN_WAIT_S`` for the first to finish its join.
+The module ``admission`` decides whether a node may join.
 """
 
 from __future__ import annotations
@@ -26,14 +26,17 @@ from kvorum.interface import Context, RootOnly, method
 from kvorum.store import Expect, MakeDirectory, Operation, Store, Write
 
 TURN_WAIT_S = 75.0
-"""Seconds that a join request waits for earlier joins to end. This exceeds a join's wait for quorum."""
+"""The maximum time in seconds that a join request waits for earlier joins to end.
+
+It is longer than the 60 s for which an earlier joining node may wait for quorum.
+"""
 WITHDRAW_MINUTES = 60
 _ATTEMPTS = 20
 _LOOK_S = 0.1
 
 
 def request_of(p: AddNode, came_from: str) -> Admission:
-    """Returns the request in the form that the admission rules use."""
+    """Returns the API parameters as an ``Admission``. ``came_from`` is the default for the node's address."""
     address = p.new_node_ip or came_from
     links, last = p.links(), (p.apiversion, p.brought, p.withdrawal)
     return Admission(p.node, links, p.nodeid, p.votes, p.force, address, *last)
@@ -48,16 +51,19 @@ async def add_node(ctx: Context, p: AddNode) -> Added:
 async def take_in(ctx: Context, request: Admission, who: str, secret: str | None = None) -> Added:
     """Add the node to corosync.conf, wait for the reload, and return Corosync's key and configuration.
 
-    ``secret`` is the secret of the node's join token, which is then bound to the node. For a node that joins
-    with a password, a token is created and bound to the node, so that the node can withdraw its join with it.
-    Raises ``Conflict`` with all refusals, ``NoQuorum``, and the errors of ``Store.transact``.
+    ``secret`` is the secret of the node's join token, or ``None`` if the node joins with a password. In the
+    second case, a token is created now, because the node needs one to withdraw a failed join. Either token is
+    marked as used by this node.
+
+    Raises ``Conflict`` with all reasons for a refusal. Also raises ``NoQuorum`` and the errors of
+    ``Store.transact``.
     """
     store, cluster = ctx.store, ctx.service(Cluster)
     asked, withdrawal = False, secret
     until = asyncio.get_running_loop().time() + TURN_WAIT_S
     for _ in range(_ATTEMPTS):
         if not asked and _is_left_over(store, request):
-            # An earlier join of this node was interrupted on either side, so remove its entry first.
+            # An earlier join of this node was interrupted, so remove the node's old entry first.
             await take_off(store, request.node, who)
         await _turn(store, request.node, until)
         if not store.membership.quorate and not asked:
@@ -86,8 +92,8 @@ async def take_in(ctx: Context, request: Admission, who: str, secret: str | None
             except Conflict:
                 continue  # another node joined at the same time
             except OutcomeUnknown:
-                # The change may have cost the quorum before it was confirmed. With ``force``, the next
-                # attempt accepts the node's entry if it was written.
+                # Adding the node may have ended quorum before the store confirmed the write. If the write
+                # succeeded, the node is already listed, so the next attempt needs ``force``.
                 request, asked = replace(request, force=True), True
                 continue
         late = await wait_until_followed(store, new.config_version)
@@ -102,7 +108,10 @@ async def take_in(ctx: Context, request: Admission, who: str, secret: str | None
 
 
 def _with_import(store: Store, request: Admission) -> tuple[list[Operation], list[Expect]]:
-    """Returns the operations that add the node's guests and storages. Raises ``Conflict`` for a clash."""
+    """Returns the store operations that import the node's guests and storages, and their preconditions.
+
+    Raises ``Conflict`` if a guest or storage clashes with one that the cluster already has.
+    """
     try:
         brought = read_import(request.brought)
     except ValueError as error:
@@ -135,7 +144,10 @@ def guest_paths(store: Store) -> dict[str, str]:
 
 
 def _bound(text: str, request: Admission, who: str, secret: str | None) -> tuple[Tokens, str]:
-    """Binds the joining node's token to the node. Returns the updated tokens, and that token's secret."""
+    """Returns all tokens, with the joining node's token marked as used, and the secret of that token.
+
+    ``text`` is the content of the token file. If ``secret`` is ``None``, a new token is created for the node.
+    """
     tokens, now, node = Tokens.read(text), time.time(), request.node
     if secret is not None:
         return tokens.used_by(tokens.check(secret, now, node), node, now), secret
@@ -159,13 +171,16 @@ def _is_left_over(store: Store, request: Admission) -> bool:
 
 
 def _joining(store: Store, but: str) -> list[str]:
-    """Returns the nodes that are still joining: they are listed, but have no certificate yet."""
+    """Returns the nodes that are still joining, except the node ``but``.
+
+    A node is still joining if corosync.conf lists it and it has no certificate yet.
+    """
     nodes = configured(store)[1].nodes
     return [n.name for n in nodes if n.name != but and not own_fingerprint(store, n.name)]
 
 
 async def _turn(store: Store, node: str, until: float) -> None:
-    """Wait until no other node is joining, at most until ``until``."""
+    """Wait until no other node is joining, or until the event loop's clock reaches ``until``."""
     loop = asyncio.get_running_loop()
     while _joining(store, node) and loop.time() < until:  # noqa: ASYNC110
         await asyncio.sleep(_LOOK_S)  # no single event covers both the node list and the certificate

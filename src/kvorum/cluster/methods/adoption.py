@@ -1,4 +1,8 @@
-"""Implements ``pvecm adopt``, which continues without lost nodes even though they may have newer changes."""
+"""Implements ``pvecm adopt``, which makes the store writable again after nodes are lost for good.
+
+Even with a majority, the store stays read-only if a missing node may have newer changes. The command gives up
+those changes.
+"""
 
 from __future__ import annotations
 
@@ -47,9 +51,10 @@ class Adopt(Parameters):
 
 @method("GET", "/kvorum/cluster/adopt", permission=RootOnly(), protected=True)
 async def waiting_for(ctx: Context, p: NoParameters) -> str:
-    """Get the missing nodes that this node waits for although it has a majority, and since when it waits.
+    """Get the names of the missing nodes that keep this node read-only although it has a majority.
 
-    The call fails if this node is not waiting for any node.
+    The answer also says since when this node has been waiting for them. The call fails if this node is not
+    waiting for any node.
     """
     return _waiting(ctx.store.membership)
 
@@ -91,7 +96,10 @@ async def adopt(ctx: Context, p: Adopt) -> Work:
 
 
 def _waiting(membership: Membership) -> str:
-    """Returns why the node is read-only, without advice. Raises ``Conflict`` if adopting does not help."""
+    """Returns why the node is read-only, without the advice that normally follows the reason.
+
+    Raises ``Conflict`` if the node is writable, or if ``pvecm adopt`` would not make it writable.
+    """
     if membership.quorate:
         raise Conflict("nothing to adopt: this node waits for no other node, and changes are possible")
     if not membership.adoptable:

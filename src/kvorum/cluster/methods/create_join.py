@@ -1,8 +1,8 @@
 """API methods that create a cluster and join one.
 
-A join first asks the cluster whether it is possible (``peer``), then takes the steps in
-``cluster.create_join``. One of these steps calls a node of the cluster, which answers in ``admitting``, or in
-``tokens`` if the join uses a token.
+A joining node first asks the cluster whether it can join (``cluster.peer``). Then it runs the steps in
+``cluster.create_join``. One of these steps sends the join request to a member of the cluster. The member
+handles the request in the module ``admitting``, or in ``tokens`` if the join uses a token.
 """
 
 from __future__ import annotations
@@ -78,8 +78,9 @@ async def create_cluster(ctx: Context, p: Create) -> Work:
     commands=(Command("pvecm add", "hostname"),),
 )
 async def join_cluster(ctx: Context, p: Join) -> Work:
-    """Joins this node into an existing cluster. If no links are given, default to IP resolved by node's
-    hostname on single link (fallback fails for clusters with multiple links)."""
+    """Join this node to an existing cluster. If no links are given, link 0 uses the IP address of the node's
+    host name. That default only works for a cluster with a single link.
+    """
     cluster = ctx.service(Cluster)
     refuse_meanwhile(cluster)
     if cluster.host.removed.exists():
@@ -143,9 +144,10 @@ async def certificate_fingerprint(ctx: Context, p: Peer) -> str:
 
 
 async def _credentials(p: Join) -> tuple[str, str | None]:
-    """Returns the fingerprint of the other node's certificate, and the secret of the join token, if any.
+    """Returns the certificate fingerprint of the cluster member to contact, and the join token's secret.
 
-    Raises ``ParameterError`` if neither a password nor a token is given, or if the fingerprint is unknown.
+    The secret is ``None`` for a join with a password. Raises ``ParameterError`` if neither a password nor a
+    token is given, or if the fingerprint is unknown.
     """
     if p.token is None and p.password is None:
         raise ParameterError(
@@ -165,7 +167,7 @@ async def _credentials(p: Join) -> tuple[str, str | None]:
 
 
 async def _follow_device(ctx: Context, log: TaskLog) -> None:
-    """Set up the cluster's QDevice on this new node. If that fails now, it is repeated later."""
+    """Set up the cluster's QDevice on this new node. After a failure, ``DeviceFollower`` retries later."""
     try:
         followed = await ctx.service(DeviceFollower).now()
     except (KvorumError, OSError) as error:

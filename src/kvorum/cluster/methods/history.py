@@ -1,8 +1,9 @@
 """Lists, shows, compares and restores earlier versions of the files in /etc/pve.
 
-A revision is the content that a file had before one change. Each node keeps its own list for some days, so a
-revision's number is only valid on its node. Only root may see contents, because they include keys and
-passwords. Only root may restore them, because an old user.cfg brings back old rights.
+A revision is the content that a file had before one change. Each node keeps its own list of revisions for
+some days, so a revision's number is only valid on that node. Only root may read a revision, because the files
+include keys and passwords. Only root may restore a revision, because an old user.cfg brings back old
+permissions.
 """
 
 from __future__ import annotations
@@ -92,7 +93,10 @@ class Compared(TypedDict):
     revision: int
     until: int
     digest: str
-    """The current file's digest, or "" if there is no file. A restore accepts it as its ``digest``."""
+    """The current file's digest, or "" if there is no file.
+
+    Pass it to ``restore``, which then fails if the file has changed since this comparison.
+    """
     diff: str
 
 
@@ -194,9 +198,10 @@ async def restore(ctx: Context, p: Restored) -> str:
 
 
 def store_path(text: str, node: str) -> str:
-    """Converts a path as users write it to a store path. Resolves ``local``, ``qemu-server`` and ``lxc``.
+    """Returns the store path for a path that a user has typed.
 
-    A leading ``/etc/pve/`` is optional. Raises ``ParameterError`` if the path is empty.
+    A leading ``/etc/pve/`` is optional. The symlinks ``local``, ``qemu-server`` and ``lxc`` are resolved to
+    the folders of ``node``. Raises ``ParameterError`` if the path is empty.
     """
     path = text.removeprefix(_MOUNT).strip("/")
     first, _, rest = path.partition("/")

@@ -69,7 +69,7 @@ async def nodes(ctx: Context, p: NoParameters) -> list[dict[str, object]]:
 
 @method("GET", "/cluster/config/join", permission=_AUDIT)
 async def join_information(ctx: Context, p: JoinInfoOf) -> dict[str, object]:
-    """Get information needed to join this cluster over the connected node."""
+    """Get the information that a new node needs to join this cluster through this node."""
     configuration = configuration_of(ctx.store)
     if configuration is None:
         raise NoCluster("node is not in a cluster, no join info available!")
@@ -139,7 +139,10 @@ async def quorum(ctx: Context, p: NoParameters) -> QuorumRow:
 
 
 async def present_shape(store: Store) -> tuple[Shape, bool]:
-    """Returns the cluster's voters and whether it has quorum. Uses the store if Corosync does not answer."""
+    """Returns the cluster's voters, and whether the cluster has quorum.
+
+    Both come from Corosync. If Corosync does not answer, they come from the store's list of members.
+    """
     membership = store.membership
     if membership.cluster is not None:
         try:

@@ -37,7 +37,7 @@ class Renewed(TypedDict):
 @method("POST", "/kvorum/cluster/keys", permission=RootOnly(), protected=True,
         commands=(Command("pvecm keys renew"),))  # fmt: skip
 async def renew(ctx: Context, p: NoParameters) -> Renewed:
-    """Renew the keys that sign logins and the nodes' certificates. All users must log in again.
+    """Renew the keys that sign login tickets, and renew the nodes' certificates. All users must log in again.
 
     Use this if somebody else may have the old keys, because a node was given away or a disk was stolen.
     """
@@ -66,6 +66,6 @@ async def renew_corosync(ctx: Context, p: NoParameters) -> Work:
 
 @method("POST", COPY, permission=NodeOnly(), where=Where.NODE, protected=True)
 async def copy_corosync_key(ctx: Context, p: CopyKey) -> None:
-    """Copy the cluster's new key to this node's corosync."""
-    await ctx.store.transact((), who=f"{ctx.store.node}@node")  # the local copy is up to date after this
+    """Copy the cluster's new Corosync key to a key file on this node."""
+    await ctx.store.transact((), who=f"{ctx.store.node}@node")  # brings this node's store up to date
     await asyncio.to_thread(copy_key, ctx.store, ctx.service(Cluster).host, p.step)

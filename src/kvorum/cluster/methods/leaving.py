@@ -53,7 +53,7 @@ class Known(Parameters):
 
 
 class RemovedRow(TypedDict):
-    """A node that left the cluster or was removed, with the time and the user who did it."""
+    """A record of a node that left the cluster or was removed. ``by`` is the user who ran the command."""
 
     node: str
     time: int
@@ -106,8 +106,8 @@ async def delnode(ctx: Context, p: Removal) -> None:
 async def leave_cluster(ctx: Context, p: NoParameters) -> Work:
     """Make this node leave its cluster. It then works alone, and can join a cluster again.
 
-    The last node of a cluster keeps its configuration. Also run this on a node that was removed from the
-    cluster while it was offline, to make it standalone.
+    If this is the cluster's last node, the node keeps its configuration. If a node was removed from the
+    cluster while it was offline, run this command on that node to make it standalone.
     """
     cluster, store = ctx.service(Cluster), ctx.store
     refuse_meanwhile(cluster)

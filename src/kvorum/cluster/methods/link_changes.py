@@ -115,10 +115,10 @@ async def add_link(ctx: Context, p: Addition) -> Work:
     commands=(Command("pvecm link set", "node"),),
 )
 async def set_link(ctx: Context, p: Move) -> Work:
-    """Change a node's addresses on existing links. They are changed one after another, and each is tested.
+    """Change a node's addresses on existing links. The links are changed and tested one after another.
 
-    A new address on link 0 takes the node out of the cluster for some seconds: its guests keep running, and
-    its /etc/pve is read-only. Request such a change on one of the other nodes.
+    A new address on link 0 takes the node out of the cluster for some seconds. Its guests keep running, and
+    its /etc/pve is read-only. To change a node's address on link 0, run this command on another node.
     """
     relinker = _relinker(ctx)
     links = p.links()
@@ -181,13 +181,13 @@ async def remove_link(ctx: Context, p: Subtraction) -> Work:
 
 @method("POST", CHECK, permission=NodeOnly(), where=Where.NODE, protected=True)
 async def check_link(ctx: Context, p: Check) -> list[str]:
-    """Returns why this node can't reach the other nodes from its new address; empty if it can."""
+    """Test whether this node reaches the other nodes at the given addresses. Returns a list of errors."""
     return await look_from_here(ctx.store, p.address, _pairs(p.others))
 
 
 @method("GET", CONNECTED, permission=NodeOnly(), where=Where.NODE, protected=True)
 async def connected_links(ctx: Context, p: OnNode) -> dict[str, list[int]]:
-    """Get the numbers of the links that currently connect this node to each other node, by node name."""
+    """Get the links that are currently connected, as a list of link numbers for each other node."""
     _, now = configured(ctx.store)
     others = {node.nodeid: node for node in now.nodes if node.name != ctx.store.node}
     found = await asyncio.to_thread(counted, [(n.nodeid, k) for n in others.values() for k in n.addresses])
@@ -212,7 +212,11 @@ def _relinker(ctx: Context) -> Relinker:
 
 
 def _move(now: Configuration, listed: ConfiguredNode, number: int, link: Link) -> Change:
-    """Returns the change that gives a node the address. Raises ``ParameterError`` if it is impossible."""
+    """Returns the change that gives the node ``listed`` a new address on link ``number``.
+
+    Raises ``ParameterError`` if ``link`` would change the priority of link 0, which is fixed while the
+    cluster runs.
+    """
     if number != LINK:
         return moved(now, number, listed.name, link.address, link.priority)
     priority = now.link_options(LINK).get("knet_link_priority")
@@ -280,4 +284,4 @@ def _pairs(text: str) -> dict[str, str]:
 
 
 def _unlogged(line: str) -> None:
-    """Drop the log lines, since no task is running yet."""
+    """Discard a log line. This stands in for the task's log before the task has started."""

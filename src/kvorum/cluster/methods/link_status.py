@@ -57,7 +57,7 @@ class LinksRow(TypedDict):
     clocks: list[ClockStatusRow]
     warnings: list[WarningRow]
     silent: list[str]
-    """Nodes that are online and have not published their state yet."""
+    """The online nodes that have not yet published a report about their links and clocks."""
 
 
 @method("GET", "/kvorum/cluster/clock", permission=Anyone())

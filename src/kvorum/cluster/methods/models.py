@@ -1,4 +1,4 @@
-"""Parameters and results of the cluster's API methods, and functions that read its configuration."""
+"""Defines the parameters and results of the cluster's API methods, and reads corosync.conf for them."""
 
 from __future__ import annotations
 
@@ -39,7 +39,10 @@ class Links(Parameters):
     link7: str | None = Field(None, description="Address and priority of link 7.")
 
     def links(self) -> dict[int, Link]:
-        """Returns the given links by number. Raises ``ParameterError`` with a sentence for each wrong one."""
+        """Returns the given links by number.
+
+        Raises ``ParameterError`` with a message for each invalid link.
+        """
         found: dict[int, Link] = {}
         errors: dict[str, str] = {}
         for number in LINK_NUMBERS:
@@ -172,7 +175,7 @@ class Added(TypedDict):
     corosync_conf: str
     warnings: list[str]
     withdrawal: NotRequired[str]
-    """The secret with which the node can remove itself from the list, even if its login has expired."""
+    """The secret with which the new node can withdraw a failed join, even after its login has expired."""
 
 
 class StatusRow(TypedDict):
@@ -193,14 +196,14 @@ class StatusRow(TypedDict):
 
 
 class ChoiceRow(TypedDict):
-    """A part of a set of voters: any ``count`` of the voters named in ``of``."""
+    """A selection of voters: any ``count`` of the names in ``of``, such as "any 2 of a, b, c"."""
 
     count: int
     of: list[str]
 
 
 class CautionRow(TypedDict):
-    """A warning about a common misunderstanding of this cluster's votes."""
+    """A warning that the cluster's votes or links are less safe than they look."""
 
     kind: str
     sentence: str
@@ -230,7 +233,7 @@ class QuorumRow(TypedDict):
     reason: NotRequired[str]
     """Why the store is read-only on this node."""
     refused: NotRequired[dict[str, str]]
-    """Maps each node that refused an edit of corosync.conf to its reason."""
+    """Why an edit of corosync.conf was refused, by the name of the node that refused it."""
 
 
 def configuration_of(store: Store) -> Configuration | None:

@@ -1,4 +1,4 @@
-"""API methods that renew a node's certificates, and select the one that its web interface uses."""
+"""API methods that renew a node's certificates, and select the certificate for the node's web interface."""
 
 from __future__ import annotations
 
@@ -17,7 +17,11 @@ _WORDS = {OWN: "custom", FORMER: "former", NODE: "cluster"}
 
 
 class PageCertificate(TypedDict):
-    """The certificate that a node's web interface uses, and the one that ``pvecm takecert`` switches to."""
+    """The certificate that a node's web interface uses.
+
+    ``cluster_fingerprint`` identifies the node's certificate from the cluster's CA. ``pvecm takecert``
+    switches the web interface to that certificate.
+    """
 
     shows: str
     """Which certificate is in use: ``custom``, ``former`` (from before the join) or ``cluster``."""
@@ -52,8 +56,9 @@ class Renewed(TypedDict):
     commands=(Command("pvecm updatecerts"),),
 )
 async def update_certificates(ctx: Context, p: Renewal) -> Renewed:
-    """Renew the node's certificate if its name or addresses have changed, and create what is missing in
-    /etc/pve. Nothing has to be restarted."""
+    """Renew the node's certificate if the node's name or addresses have changed. Also create any keys and
+    default files that are missing in /etc/pve. Nothing has to be restarted.
+    """
     path = f"nodes/{p.node}/{NODE}.pem"
     before = ctx.store.read(path)
     await ensure_node_files(ctx.store, ctx.service(Cluster).paths, new_certificate=p.force)
@@ -87,5 +92,8 @@ async def page_certificate(ctx: Context, p: OneNode) -> PageCertificate:
     commands=(Command("pvecm takecert", "node"),),
 )
 async def take_certificate(ctx: Context, p: OneNode) -> bool:
-    """Make a node's web interface use the cluster's certificate instead of the one from before its join."""
+    """Switch a node's web interface to the certificate from the cluster's CA.
+
+    Until this call, the web interface uses the certificate that the node had before it joined.
+    """
     return await take(ctx.store, p.node, ctx.identity.name)

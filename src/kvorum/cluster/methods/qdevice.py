@@ -1,4 +1,4 @@
-"""API methods that set up, remove and show the QDevice, including those that nodes call on each other."""
+"""API methods that set up, remove and show the QDevice. Some are internal calls between nodes."""
 
 from __future__ import annotations
 
@@ -243,7 +243,7 @@ async def set_up(ctx: Context, p: Setup) -> Work:
         await _check_host(QnetdHost(shell), configuration.cluster_name, p)
     warnings += await _guest_warning(
         ctx.store, p.address
-    )  # the connection has put the host into the kernel's neighbour table
+    )  # after the SSH connection, the kernel's neighbour table has the host's MAC address
 
     async def run(log: TaskLog) -> None:
         async with login() as shell:
@@ -370,9 +370,10 @@ async def _check_host(host: QnetdHost, cluster: str, p: Setup) -> None:
 
 
 async def _pinned(store: Store, p: Setup) -> str:
-    """Returns the fingerprint of the SSH host key to expect: the given one, or that of the last setup.
+    """Returns the fingerprint that the QNetd host's SSH key must have.
 
-    If neither exists, raises ``ParameterError`` with the fingerprint that the host presents.
+    This is the parameter ``hostkey``, or else the fingerprint that the last setup saved. If there is neither,
+    raises ``ParameterError``, whose message shows the host's actual fingerprint.
     """
     if p.password is None and p.key is None:
         raise ParameterError({"password": "enter the root password of that machine, or use a key with --key"})

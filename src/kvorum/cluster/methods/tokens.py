@@ -1,7 +1,7 @@
-"""API methods that make and revoke join tokens, and the three calls that a node makes with a token.
+"""API methods that create and revoke join tokens, and the three calls that a node makes with a token.
 
-These three calls (information, admit, withdraw) need no login, and a token is valid for no other call.
-Repeated wrong tokens are throttled like repeated wrong logins.
+These three calls (information, admit, withdraw) need no login. A token is valid only for them. Attempts with
+a wrong token are throttled like failed logins.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from kvorum.store import Expect, File, Store, Write
 _SECRET = Field(pattern=f"^[0-9a-f]{{{2 * SECRET_BYTES}}}$", description="The join token's secret.")
 _THROTTLED = "join token"
 _WITHDRAWN = "withdrawal"
-"""Withdrawals are throttled separately, so that repeated ones don't keep a node from joining."""
+"""The throttle's key for withdrawals. It is separate, so that repeated withdrawals can't block a join."""
 _ATTEMPTS = 5
 
 
@@ -59,7 +59,7 @@ class Made(TypedDict):
 
 
 class TokenRow(TypedDict):
-    """A token in the list."""
+    """One join token in the output of ``pvecm tokens``."""
 
     id: str
     by: str
@@ -113,8 +113,8 @@ async def make(ctx: Context, p: Make) -> Made:
     commands=(Command("pvecm tokens"),),
 )
 async def listing(ctx: Context, p: NoParameters) -> list[TokenRow]:
-    """List the join tokens of the last day: open, used or expired. Their secrets aren't stored."""
-    return [TokenRow(**row) for row in states(_tokens(ctx.store)[1].rows, time.time())]  # type: ignore[typeddict-item]  # states says so
+    """List the join tokens: open, used, or expired within the last day. Their secrets aren't stored."""
+    return [TokenRow(**row) for row in states(_tokens(ctx.store)[1].rows, time.time())]  # type: ignore[typeddict-item]  # states returns these keys
 
 
 @method(
@@ -168,9 +168,9 @@ def _tokens(store: Store) -> tuple[File | None, Tokens]:
 
 
 async def _replaced(store: Store, file: File | None, tokens: Tokens, who: str, *, last: bool) -> bool:
-    """Write the tokens to the store. Returns ``False`` if the file has changed since it was read.
+    """Write the tokens to the store. Returns ``False`` if the token file has changed since it was read.
 
-    On the ``last`` attempt, such a change raises ``Conflict`` instead.
+    If ``last`` is true, this is the caller's last attempt, and a changed file raises ``Conflict`` instead.
     """
     try:
         expect = Expect.as_read(FILE, file)

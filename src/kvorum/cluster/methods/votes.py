@@ -1,6 +1,6 @@
 """Implements ``pvecm votes`` and ``pvecm expected``.
 
-A node's votes change by one at a time, and all present nodes apply each step before the next.
+A node's votes change in steps of one vote. All online nodes apply each step before the next one begins.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class Votes(NewVotes):
 
 
 class Forecast(QuorumRow):
-    """The explanation of quorum as it would be after the change."""
+    """The explanation of the quorum as it would be after a node's votes have changed."""
 
     refusals: list[str]
     """The reasons why the change is refused now."""
@@ -54,7 +54,10 @@ class Forecast(QuorumRow):
 
 @method("GET", "/kvorum/cluster/votes", permission=Privilege("/", "Sys.Audit"), protected=True)
 async def forecast(ctx: Context, p: NewVotes) -> Forecast:
-    """Explain the quorum that would result from changing a node's votes, and any reasons against it."""
+    """Explain what the quorum would be if a node's votes were changed.
+
+    Also list any reasons for a refusal.
+    """
     _, old = configured(ctx.store)
     listed_node(old, p.node)
     refusals: list[str] = []
@@ -151,7 +154,7 @@ async def _write(store: Store, file: File, new: Configuration, who: str) -> None
     try:
         await store.transact([Write(CONFIGURATION, new.text.encode())], [Expect.of(file)], who=who)
     except OutcomeUnknown:
-        # The change may have cost the quorum before it was confirmed. It succeeded if the store has it.
+        # The new votes may have ended quorum before the store confirmed the write. So check the file.
         now = store.read(CONFIGURATION)
         if now is None or now.text != new.text:
             raise

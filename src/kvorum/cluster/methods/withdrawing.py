@@ -1,4 +1,4 @@
-"""Removes a node whose join never finished from corosync.conf, after restoring quorum if necessary."""
+"""Removes a node from corosync.conf after its join has failed. Restores quorum first, if necessary."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from kvorum.store import Store
 
 
 async def take_off(store: Store, node: str, who: str) -> None:
-    """Remove a node whose join failed and whose Corosync is therefore not running.
+    """Remove a node from the cluster after its join has failed. The node's Corosync must be stopped.
 
-    If the cluster has no quorum, its expected votes are first lowered to the total without the removed node.
-    Raises ``Conflict`` if the node is online, and the errors of ``Store.transact``.
+    If the cluster has no quorum, the node's votes are first subtracted from the expected votes. Raises
+    ``Conflict`` if the node is online. Also raises the errors of ``Store.transact``.
     """
     if store.membership.is_online(node):
         raise Conflict(
@@ -26,7 +26,7 @@ async def take_off(store: Store, node: str, who: str) -> None:
     if old.node(node) is None:
         return
     if own_fingerprint(store, node):
-        return  # an earlier join of this node has finished, so the failed one has added nothing
+        return  # the node's entry comes from an earlier, successful join, and must stay
     if not store.membership.quorate:
         await asyncio.to_thread(expect_votes, old.without_node(node).total_votes)
         await wait_quorate(store)
@@ -35,5 +35,8 @@ async def take_off(store: Store, node: str, who: str) -> None:
 
 @method("POST", "/kvorum/cluster/nodes/{node}/withdraw", permission=RootOnly(), protected=True)
 async def withdraw(ctx: Context, p: OneNode) -> None:
-    """Remove a node whose join failed, at its own request. Its Corosync isn't running."""
+    """Remove a node whose join failed.
+
+    That node makes this call itself, after it has stopped its Corosync.
+    """
     await take_off(ctx.store, p.node, ctx.identity.name)

@@ -1,6 +1,8 @@
-"""Sets up QNetd's host without SSH: an admin runs printed commands there, and pastes their output here.
+"""Sets up QNetd's host without SSH.
 
-This node keeps the certificate request until the admin returns with the signed certificate.
+This node prints commands. An admin runs them on QNetd's host, and passes their output to ``pvecm qdevice
+setup --answer``. The output contains the cluster's signed certificate. In the meantime, this node keeps the
+certificate request in a file.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ REQUEST_FILE = "qdevice-request.json"
 
 
 class HostByHand:
-    """The QNetd host, on which an administrator has run the commands."""
+    """QNetd's host in a manual setup. An administrator has already run the printed commands on it."""
 
     def __init__(self, request: Request, signed: Signed) -> None:
         self.request, self._signed = request, signed
@@ -44,7 +46,10 @@ def instructions(address: str, request: Request) -> Iterator[str]:
 
 
 def keep_request(path: Path, address: str, request: Request) -> None:
-    """Save a certificate request until it is signed. Only root can read the file, as it has a private key."""
+    """Save a certificate request until it is signed.
+
+    The file holds a private key, so only root can read it.
+    """
     path.parent.mkdir(parents=True, exist_ok=True)
     path.unlink(missing_ok=True)
     with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:

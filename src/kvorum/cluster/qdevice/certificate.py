@@ -1,8 +1,9 @@
-"""Makes the cluster's certificate for QNetd, which QNetd's host signs and the store keeps for every node.
+"""Makes the certificate with which the cluster's nodes identify themselves to QNetd.
 
-The steps are those of corosync-qdevice-net-certutil(8). That tool would create the certificate request
-(``-r``) in the database of one node. This module creates the request itself, so that no node is special: each
-node imports the same two files with the tool's options ``-i`` and ``-m``.
+QNetd's host signs the certificate, and the store keeps it for all nodes. The steps follow
+corosync-qdevice-net-certutil(8), with one difference. That tool would create the certificate request (``-r``)
+in the certificate database of one node. This module creates the request itself, so that no node is special.
+Each node then imports the same two files with the tool's options ``-i`` and ``-m``.
 """
 
 from __future__ import annotations
@@ -61,7 +62,7 @@ class Request:
 
     @classmethod
     def make(cls, cluster: str) -> Request:
-        """Make a request with a new key. The key is an RSA key, like those of certutil(1)."""
+        """Make a request with a new RSA key. certutil(1) uses the same type of key."""
         key = rsa.generate_private_key(public_exponent=65537, key_size=2048)
         return cls(
             cluster,
@@ -85,7 +86,10 @@ class Request:
         return key
 
     def bundle(self, signed: Signed) -> Bundle:
-        """Combine key, certificate and authority. Raises ``KvorumError`` if they don't belong together."""
+        """Returns the bundle of this request's key, the signed certificate and QNetd's CA certificate.
+
+        Raises ``KvorumError`` if the three don't belong together.
+        """
         key = self._key
         try:
             authority = x509.load_pem_x509_certificate(signed.authority)
@@ -113,7 +117,10 @@ def authority_in(text: bytes) -> bytes:
 
 
 def answer_of(line: str) -> Signed:
-    """Read the line that the commands of a manual setup print. Raises ``KvorumError``."""
+    """Returns the two certificates in ``line``, which is the output of the commands for a manual setup.
+
+    Raises ``KvorumError`` if the line is incomplete.
+    """
     first, dot, second = "".join(line.split()).partition(".")
     try:
         if not dot:

@@ -1,7 +1,7 @@
 """Sets up and removes the QDevice, step by step, and undoes a setup that failed.
 
-A setup is complete if corosync.conf has the device and the store has its certificate. The nodes follow the
-store by themselves (``follower.py``), so undoing a setup only changes the store.
+A setup is complete if corosync.conf has the quorum device and the store has the certificates for QNetd. Each
+node applies the store's state by itself (``follower.py``), so undoing a setup only changes the store.
 """
 
 from __future__ import annotations
@@ -44,7 +44,10 @@ class Vote(Protocol):
     """The state of Corosync and its QDevice on this node."""
 
     async def behind(self, version: int) -> list[str]:
-        """Returns the present nodes whose Corosync does not run this version of the configuration in time."""
+        """Wait a limited time for all online nodes to run this version of corosync.conf.
+
+        Returns the nodes that still don't run it.
+        """
         ...
 
     async def cast(self) -> bool:
@@ -60,7 +63,7 @@ class Host(Protocol):
     """The machine that runs QNetd."""
 
     async def prepare(self) -> None:
-        """Make sure that corosync-qnetd is installed and running there."""
+        """Make sure that corosync-qnetd is installed and running on the machine."""
         ...
 
     async def sign(self, request: Request) -> Signed:
@@ -79,7 +82,10 @@ class Changer:
     changing: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Held while a setup or removal is carried out, finished or undone."""
     left: asyncio.Event = field(default_factory=asyncio.Event)
-    """Set when a setup or removal has ended, successfully or not. This triggers the cleanup."""
+    """Set when a setup or removal has ended, successfully or not.
+
+    This triggers ``recover``, which finishes or undoes any steps that are left.
+    """
 
     @asynccontextmanager
     async def alone(self) -> AsyncIterator[None]:
@@ -103,7 +109,7 @@ class Changer:
             )
 
     async def follow(self) -> None:
-        """Make every present node apply the store's state."""
+        """Make every online node apply the store's QDevice settings."""
         await self.everywhere("follow", {}, FOLLOW_S)
 
     async def everywhere(self, what: str, parameters: dict[str, object], timeout: float) -> dict[str, object]:
@@ -136,11 +142,11 @@ async def setup(
     log: Log,
     request: Request | None = None,
 ) -> None:
-    """Set up the QDevice. Raises ``SequenceFailed`` after a failed setup was undone.
+    """Set up the QDevice. If a step fails, undo the setup and raise ``SequenceFailed``.
 
-    ``known_host`` is the SSH server's name and the fingerprint of its host key. It is saved for the next
-    setup, unless it is empty. ``request`` is the certificate request of a manual setup, which is already
-    signed.
+    ``known_host`` has the form "SERVER FINGERPRINT", and identifies the SSH host key of QNetd's host. It is
+    saved for the next setup, unless it is empty. ``request`` is only given in a manual setup. It is the
+    certificate request that QNetd's host has already signed.
     """
     changer.check_idle()
     old = bundle_in(changer.store)
@@ -155,7 +161,7 @@ async def setup(
 
 
 async def remove(changer: Changer, log: Log, *, force: bool = False) -> None:
-    """Remove the QDevice. Raises ``SequenceFailed`` after a failed removal was undone."""
+    """Remove the QDevice. If the removal fails, undo it and raise ``SequenceFailed``."""
     changer.check_idle()
     notes = {"force": "yes" if force else ""}
     async with changer.alone():
@@ -163,7 +169,10 @@ async def remove(changer: Changer, log: Log, *, force: bool = False) -> None:
 
 
 async def recover(changer: Changer, log: Log) -> None:
-    """Finish or undo a change that a failure or a stop of the daemon interrupted, if there is one."""
+    """Finish or undo an interrupted setup or removal, if there is one.
+
+    A change is interrupted if a step fails or pvedaemon stops.
+    """
     async with changer.changing:
         found = changer.journal.load()
         if found is None:
@@ -256,8 +265,9 @@ class _Setup:
     async def write_device(self) -> None:
         """Wait for quorum, then write the device to corosync.conf.
 
-        The wait is needed when an existing QDevice is set up again: the previous step has restarted
-        corosync-qdevice, and a cluster that depends on its vote has no quorum until that daemon is back.
+        The wait is needed when an existing QDevice is set up again. In that case, the previous step has
+        restarted corosync-qdevice. A cluster that depends on the QDevice's vote has no quorum until that
+        daemon is back.
         """
 
         async def write() -> None:
@@ -336,8 +346,8 @@ SETUP = Plan(
 class _Removal:
     """The actions of the steps in ``REMOVE``.
 
-    Once corosync.conf no longer has the device, the removal can't fail: a node that does not answer applies
-    the store's state when it is back.
+    Once the device is removed from corosync.conf, the removal can't fail any more. If a node does not answer,
+    it applies the store's state later, when it is back.
     """
 
     changer: Changer
@@ -388,7 +398,7 @@ REMOVE = Plan(
 
 
 class _NoHost:
-    """Stands in for QNetd's host after a restart of pvedaemon, when the connection is gone. Always fails."""
+    """Stands in for QNetd's host during recovery, when the SSH connection is gone. Every call fails."""
 
     async def prepare(self) -> None:
         raise KvorumError("the setup was interrupted before QNetd was ready")
@@ -398,7 +408,10 @@ class _NoHost:
 
 
 def _with_former(present: Configuration, former: Configuration | None) -> Configuration:
-    """Returns ``present`` with the quorum device of ``former``, or without a device if that had none."""
+    """Returns the configuration ``present`` with its quorum device restored from ``former``.
+
+    If ``former`` is ``None`` or has no device, the result has no device either.
+    """
     quorum = former.document.section("quorum") if former else None
     section = quorum.section("device") if quorum else None
     if section is None:

@@ -1,4 +1,7 @@
-"""Observes during a setup which nodes run the configuration, and whether this node has the QDevice's vote."""
+"""Checks the progress of a QDevice setup in Corosync.
+
+It finds out which nodes run the new corosync.conf, and whether this node has the QDevice's vote.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,10 @@ class CorosyncVote:
         self._wait_until_followed = wait_until_followed
 
     async def behind(self, version: int) -> list[str]:
-        """Returns the present nodes whose Corosync does not run this version of the configuration in time."""
+        """Wait a limited time for all online nodes to run this version of corosync.conf.
+
+        Returns the nodes that still don't run it.
+        """
         return await self._wait_until_followed(version)
 
     async def cast(self) -> bool:

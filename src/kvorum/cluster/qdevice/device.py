@@ -1,4 +1,4 @@
-"""Reads and writes the quorum device in corosync.conf, and selects a suitable one for a cluster. Pure."""
+"""Reads and writes the quorum device in corosync.conf, and selects its algorithm and votes. Pure."""
 
 from __future__ import annotations
 
@@ -11,14 +11,17 @@ from kvorum.corosync import Configuration, DocumentError, Section
 
 Algorithm = Literal["ffsplit", "lms"]
 HeuristicsMode = Literal["on", "sync"]
-"""When the heuristics run: regularly and at membership changes (``on``), or only at changes (``sync``)."""
+"""The mode that decides when a node runs the heuristics command.
+
+Both modes run the command at each membership change. ``on`` also runs it at regular intervals.
+"""
 
 QNETD_PORT = 5403
 TIMEOUT_MS = 2500
 """Milliseconds for which a node's Corosync keeps the QDevice's vote without a renewal.
 
-QNetd declares a silent node dead after 1.2 times this value: the heartbeat interval is 0.8 times the value,
-and QNetd waits for 1.5 intervals.
+This value also sets how soon QNetd detects a dead node. Each node sends a heartbeat every 2 s, which is 80 %
+of this value. QNetd drops a node after 3 s of silence, which is 1.5 heartbeat intervals.
 """
 SYNC_TIMEOUT_MS = 5000
 """Milliseconds for which Corosync delays a membership change until the QDevice has voted again.
@@ -36,16 +39,19 @@ class Device:
     algorithm: Algorithm
     votes: int
     heuristics: str = ""
-    """The heuristics command, or "" for none. QNetd prefers the partition in which it succeeds."""
+    """The heuristics command, or "" for none.
+
+    If the cluster splits, QNetd prefers the partition in which this command succeeds.
+    """
     mode: HeuristicsMode = "on"
 
 
 def suitable(configuration: Configuration, algorithm: Algorithm | None = None) -> tuple[Algorithm, int]:
-    """Returns the algorithm and the QDevice's votes.
+    """Returns the QDevice's algorithm and its number of votes.
 
-    The default is ffsplit for an even number of nodes, and lms for an odd one. With ffsplit, the QDevice has
-    one vote. With lms, it has the nodes' total votes minus one, so that the last remaining node is quorate
-    (corosync-qdevice(8)).
+    If ``algorithm`` is ``None``, an even number of nodes gets ffsplit, and an odd number gets lms. With
+    ffsplit, the QDevice has one vote. With lms, it has one vote less than all nodes together, for example 2
+    votes for 3 nodes. So the last remaining node still has quorum (corosync-qdevice(8)).
     """
     chosen: Algorithm = algorithm or ("lms" if len(configuration.nodes) % 2 else "ffsplit")
     votes = sum(node.votes for node in configuration.nodes)
@@ -53,7 +59,7 @@ def suitable(configuration: Configuration, algorithm: Algorithm | None = None) -
 
 
 def with_device(configuration: Configuration, device: Device) -> Configuration:
-    """Returns the next version of a configuration, with this device instead of any other."""
+    """Returns the next version of a configuration, with this QDevice. An existing QDevice is replaced."""
     net = Section.of(
         "net",
         {
@@ -107,9 +113,10 @@ def algorithm_of(configuration: Configuration) -> str:
 def check_setup(
     configuration: Configuration, address: str, online: Sequence[str], *, force: bool
 ) -> list[str]:
-    """Check that a QDevice can be set up, and return warnings. Raises ``Conflict`` with all refusals.
+    """Check that a QDevice can be set up, and return warnings.
 
-    With ``force``, an existing QDevice and offline nodes cause warnings instead of refusals.
+    Raises ``Conflict`` with all reasons for a refusal. An existing QDevice and offline nodes are such
+    reasons, but with ``force`` they only cause warnings.
     """
     refusals, doubts = [], []
     for node in configuration.nodes:
@@ -136,7 +143,7 @@ def check_setup(
 
 
 def advice(configuration: Configuration, algorithm: Algorithm) -> list[str]:
-    """Returns warnings if the algorithm suits the cluster's number of nodes or their votes poorly."""
+    """Returns warnings if the algorithm is a poor choice for this number of nodes, or for their votes."""
     count = len(configuration.nodes)
     found = []
     if algorithm == "lms":
@@ -158,7 +165,7 @@ def advice(configuration: Configuration, algorithm: Algorithm) -> list[str]:
 
 
 def misfit(configuration: Configuration) -> str:
-    """Returns a sentence if the configured device does not suit the number of nodes, else an empty text."""
+    """Returns a warning if the QDevice's algorithm or votes don't suit the number of nodes, or else ""."""
     present = algorithm_of(configuration)
     if configuration.device is None or not present:
         return ""

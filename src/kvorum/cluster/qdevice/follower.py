@@ -1,8 +1,11 @@
 """Applies the store's QDevice settings on this node after every change, and retries after errors.
 
-So a node that was off during a setup, or joins later, gets its certificate and starts its daemon by itself. A
-failed setup needs no undo step on the nodes, because each node removes whatever the store no longer contains.
-A QDevice that an admin has set up by other means (without a certificate in the store) is not touched.
+So a node imports the certificates and starts corosync-qdevice by itself, even if it was off during the setup
+or joins later. A failed setup needs no undo step on the nodes, because each node removes whatever the store
+no longer contains.
+
+If an admin has set up a QDevice with other tools, the store has no certificates for it. This module leaves
+such a QDevice alone.
 """
 
 from __future__ import annotations
@@ -21,7 +24,10 @@ from kvorum.store import Store
 
 TRY_EVERY_S = 10.0
 LOOK_EVERY_S = 30.0
-"""Seconds between two checks while the store is unchanged. A check restores files that the node has lost."""
+"""Seconds between two checks of this node's QDevice setup while the store is unchanged.
+
+A check restores the certificate database if files are missing from it.
+"""
 FOLLOW_S = 15.0
 _CONFIGURATION = "corosync.conf"
 _logger = logging.getLogger(__name__)
@@ -35,7 +41,7 @@ class Followed(TypedDict):
 
 
 class DeviceFollower:
-    """Applies the store's state of the QDevice on this node."""
+    """Applies the store's QDevice settings on this node."""
 
     def __init__(self, store: Store, device: LocalDevice, running_version: Callable[[], int | None]) -> None:
         self._store = store
@@ -45,7 +51,10 @@ class DeviceFollower:
         self._started_with = ""
 
     async def follow(self) -> None:
-        """Apply the store's state until cancelled. An error is logged once and retried."""
+        """Keep applying the store's settings until cancelled.
+
+        After an error, log it once and keep retrying.
+        """
         told = ""
         async with contextlib.AsyncExitStack() as stack:
             changed = asyncio.Event()
@@ -96,9 +105,8 @@ class DeviceFollower:
     async def _start(self, configured: Configuration, fresh: bool) -> None:
         """Wait until Corosync has loaded the QDevice's settings, then start corosync-qdevice.
 
-        The daemon reads its settings from Corosync.
-
-        A running daemon is restarted if the settings have changed or the certificate is new (``fresh``).
+        The wait is needed because corosync-qdevice reads its settings from Corosync. If corosync-qdevice is
+        already running, it is restarted when the settings have changed or the certificate is new (``fresh``).
         """
         await self._await_corosync(configured.config_version)
         device = await asyncio.to_thread(self._device.running_device)
@@ -132,7 +140,7 @@ class DeviceFollower:
 
 
 def bundle_in(store: Store) -> Bundle | None:
-    """Returns the certificates that the store has for the nodes."""
+    """Returns the QDevice's certificates from the store, or ``None`` if the store has none."""
     authority, pair = store.read(AUTHORITY_FILE), store.read(BUNDLE_FILE)
     if authority is None or pair is None:
         return None

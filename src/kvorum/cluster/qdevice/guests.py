@@ -1,8 +1,11 @@
-"""Finds out whether an address belongs to a guest of this cluster. A QDevice must not run in such a guest.
+"""Finds out whether an address belongs to a guest of this cluster.
 
-It would fail together with the node that runs the guest. The search needs no guest agent, and uses two clues:
-the IP addresses in the guest's configuration (cloud-init), and the MAC address in this node's neighbour
-table, if the node and the guest share a bridge. A guest behind a router is not found.
+A QDevice must not run in one of the cluster's guests, because it would fail together with the guest's node.
+The search needs no guest agent. It compares the guests' configurations with two clues:
+
+- The IP address. A configuration contains it if the guest uses cloud-init.
+- The MAC address. This node's neighbour (ARP) table has it if the node and the guest share a bridge. So
+  this clue does not find a guest behind a router.
 """
 
 from __future__ import annotations
@@ -27,7 +30,7 @@ _RESOLVE_S = 2.0
 
 @dataclass(frozen=True, slots=True)
 class Guest:
-    """A guest's id and the node that has it."""
+    """A guest's id, and the name of the node that owns the guest."""
 
     vmid: str
     node: str
@@ -42,13 +45,16 @@ class Known:
 
 
 def guest_with(known: Known, configurations: Iterable[tuple[Guest, str]]) -> Guest | None:
-    """Returns the guest whose configuration, without its snapshots, has one of these addresses. Pure."""
+    """Returns the guest whose configuration contains an address from ``known``, or ``None``. Pure.
+
+    The snapshot sections of a configuration are ignored.
+    """
     return next((guest for guest, text in configurations if _has(text, known)), None)
 
 
 async def guest_at(store: Store, address: str) -> Guest | None:
-    """Returns the guest of this cluster that has the address or host name, if it can be found."""
-    import asyncio  # not needed by ``pvecm status``, which has to be fast
+    """Returns the cluster's guest that has this IP address or host name, or ``None`` if none is found."""
+    import asyncio  # imported late, so that ``pvecm status`` starts fast
 
     try:
         async with asyncio.timeout(_RESOLVE_S):
@@ -59,10 +65,10 @@ async def guest_at(store: Store, address: str) -> Guest | None:
 
 
 def node_of_guest_at(address: str, etc_pve: Path, wait_s: float) -> str:
-    """Returns the node of the guest that has this address, or "" if there is no such guest.
+    """Find the guest that has this address, and return the name of its node, or "" if none is found.
 
-    This function reads /etc/pve directly, without pvedaemon. It returns after ``wait_s`` even if the store or
-    a name server hangs.
+    This function reads /etc/pve directly, without pvedaemon. It returns after ``wait_s`` at the latest, even
+    if the store or a name server hangs.
     """
     found: list[Guest | None] = []
     looking = threading.Thread(
@@ -74,7 +80,10 @@ def node_of_guest_at(address: str, etc_pve: Path, wait_s: float) -> str:
 
 
 def look(address: str, arp: Path = ARP) -> Known:
-    """Returns the IP and MAC addresses of an address or host name. Blocks while a name is resolved."""
+    """Returns the IP and MAC addresses of the machine at ``address``.
+
+    ``address`` may be a host name. The call blocks while the name is resolved.
+    """
     numbers = _numbers(address) if address else frozenset()
     return Known(numbers, _neighbours(numbers, arp))
 
@@ -103,7 +112,7 @@ def _at(etc_pve: Path) -> Iterator[tuple[Guest, str]]:
         try:
             yield Guest(path.stem, path.parent.parent.name), path.read_text(errors="replace")
         except OSError:
-            continue  # it has just moved to another node
+            continue  # the guest has just moved to another node
 
 
 def _numbers(address: str) -> frozenset[str]:
@@ -119,7 +128,7 @@ def _numbers(address: str) -> frozenset[str]:
 
 
 def _neighbours(numbers: frozenset[str], arp: Path) -> frozenset[str]:
-    """Returns the hardware addresses that the kernel knows for these addresses (arp(7), ip-neighbour(8))."""
+    """Returns the MAC addresses for these IP addresses, from the kernel (arp(7), ip-neighbour(8))."""
     found = set()
     try:
         for line in arp.read_text().splitlines()[1:]:
@@ -127,7 +136,7 @@ def _neighbours(numbers: frozenset[str], arp: Path) -> frozenset[str]:
             if address in numbers and int(flags, 16) & 2:  # ATF_COM: the neighbour has answered
                 found.add(hardware.lower())
     except (OSError, ValueError):
-        pass  # then only the configured addresses are used
+        pass  # without the ARP table, the search only compares IP addresses
     if any(":" in number for number in numbers):
         found |= _neighbours_six(numbers)
     return frozenset(found)

@@ -25,7 +25,7 @@ _DATABASE_FILES = ("cert9.db", "key4.db")
 
 
 class LocalDevice:
-    """The files and the unit of corosync-qdevice on this node."""
+    """The files and the systemd unit of corosync-qdevice on this node."""
 
     def __init__(self, paths: Paths, certutil: Path = CERTUTIL) -> None:
         self._folder = paths.corosync / "qdevice" / "net"
@@ -46,7 +46,7 @@ class LocalDevice:
         try:
             await _run([*apt, "update"], INSTALL_S)
         except KvorumError:
-            pass  # A package source can't be reached. The known packages may be enough.
+            pass  # A package source can't be reached. The cached package lists may be enough.
         await _run([*apt, "--yes", "--no-install-recommends", "install", "corosync-qdevice"], INSTALL_S)
 
     async def reach(self, address: str, port: int) -> str:
@@ -73,10 +73,10 @@ class LocalDevice:
         return all((self.database / name).is_file() for name in _DATABASE_FILES)
 
     async def import_bundle(self, bundle: Bundle) -> None:
-        """Make a new certificate database from this bundle. An interrupted import is repeated completely.
+        """Make a new certificate database from this bundle. After an interruption, the next call starts over.
 
-        An existing database that Kvorum did not create is kept as ``nssdb.before``, with a number if that
-        name is in use. Raises ``KvorumError``.
+        If a database exists that Kvorum did not create, it is renamed to ``nssdb.before``. A number is
+        appended if that name is in use. Raises ``KvorumError``.
         """
         if not self.installed():
             raise KvorumError("corosync-qdevice is missing on this node; run 'apt install corosync-qdevice'")
@@ -86,7 +86,7 @@ class LocalDevice:
         try:
             await self._make_database(bundle)
         except BaseException:
-            # The next import could not tell a half-made database from an admin's, and would keep it.
+            # Remove the incomplete database, or the next import would mistake it for an admin's and keep it.
             shutil.rmtree(self.database, ignore_errors=True)
             raise
 
@@ -118,7 +118,7 @@ class LocalDevice:
             return await systemd.active_state(UNIT) in ("active", "activating", "reloading")
 
     async def start(self, *, restart: bool) -> None:
-        """Start the daemon now and at every boot. ``restart`` restarts a running one."""
+        """Start the daemon now and at every boot. With ``restart``, restart it if it is already running."""
         async with Systemd() as systemd:
             await systemd.reset_failed(UNIT)
             await systemd.enable([UNIT])
@@ -143,7 +143,7 @@ class LocalDevice:
 
 
 def cannot_run(command: str) -> str:
-    """Returns why this node can't run the program of a command line, or "" if it can."""
+    """Returns why this node can't run ``command``, or "" if it can. Only the executable is checked."""
     if not command.strip():
         return ""
     program = Path(command.split()[0])

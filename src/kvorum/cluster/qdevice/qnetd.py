@@ -20,14 +20,15 @@ UNIT = "corosync-qnetd.service"
 USER = "coroqnetd"
 """The user that runs QNetd."""
 _MASKED = f'[ "$(systemctl show --property=LoadState --value {UNIT})" = masked ]'
-# The tool reads its request from a file, and writes its result to a file named after the cluster.
+# Signs a certificate request. CERTUTIL reads the request from a file, and writes the certificate to a file
+# named after the cluster.
 _SIGN = (
     f'f=$(mktemp) && cat > "$f" && {CERTUTIL} -s -c "$f" -n "$1" >&2 '
     f'&& cat {DATABASE}/cluster-"$1".crt; s=$?; rm -f "$f"; exit $s'
 )
 
-# Completes QNetd's certificate database, and prints "made" if it had to make a new one. The tool lets only
-# root read it, so QNetd gets access here.
+# Repairs QNetd's certificate database, and prints "made" if it had to create a new one. CERTUTIL makes the
+# database readable only by root, so the script also gives QNetd's group read access.
 _WHOLE_DATABASE = f"""
 set -e
 d={DATABASE}; w=$d/pwdfile.txt
@@ -52,7 +53,7 @@ fi
 
 
 class Shell(Protocol):
-    """A root shell on the host."""
+    """A root shell on QNetd's host."""
 
     address: str
 
@@ -78,7 +79,7 @@ class QnetdHost:
             raise KvorumError(f"{self._shell.address}: apt did not install corosync-qnetd")
 
     async def check_startable(self) -> None:
-        """Raise ``KvorumError`` if the daemon is masked: somebody has decided that it must not run."""
+        """Raise ``KvorumError`` if an admin has masked QNetd's systemd unit to keep it from running."""
         if not await self._shell.succeeds(["sh", "-c", _MASKED]):
             return
         raise KvorumError(
@@ -87,16 +88,16 @@ class QnetdHost:
         )
 
     async def start(self) -> None:
-        """Create or repair QNetd's certificate database, and start its daemon now and at every boot.
+        """Create or repair QNetd's certificate database, and start QNetd now and at every boot.
 
-        Without systemd, as in a container, QNetd has to run already. Raises ``KvorumError``.
+        On a host without systemd, such as a container, QNetd must already be running. Raises ``KvorumError``.
         """
         made = b"made" in await self._shell.run(["sh", "-c", _WHOLE_DATABASE])
         if not await self._shell.succeeds(["test", "-d", "/run/systemd/system"]):
             await self._check_runs(made)
             return
         await self.check_startable()
-        await self._shell.succeeds(["systemctl", "reset-failed", UNIT])  # after repeated failures
+        await self._shell.succeeds(["systemctl", "reset-failed", UNIT])  # lifts systemd's start limit
         enabled = await self._shell.succeeds(["systemctl", "enable", "--now", UNIT])
         if enabled and made:
             enabled = await self._shell.succeeds(["systemctl", "restart", UNIT])
@@ -107,9 +108,10 @@ class QnetdHost:
             )
 
     async def _check_runs(self, database_made: bool) -> None:
-        """Raise ``KvorumError`` if QNetd does not run, or has to be restarted for a new database.
+        """Check QNetd on a host without systemd, where Kvorum can't start or restart it.
 
-        This is for a host without systemd, where QNetd can't be started from here.
+        Raises ``KvorumError`` if QNetd is stopped. Also raises it if the certificate database was just
+        created (``database_made``), because QNetd then needs a restart.
         """
         address = self._shell.address
         if not await self._runs():
@@ -142,7 +144,10 @@ class QnetdHost:
 
 
 def commands_by_hand(request: Request) -> list[str]:
-    """Returns the commands to run as root on the host. The second one prints the line for ``answer_of``."""
+    """Returns the two commands that an admin runs as root on QNetd's host in a manual setup.
+
+    The second command prints one line with the certificates, which ``answer_of`` parses.
+    """
     cluster = shlex.quote(request.cluster)
     crq = base64.b64encode(request.der).decode()
     return [

@@ -22,12 +22,13 @@ if TYPE_CHECKING:
 PORT = 22
 CONNECT_S = 10.0
 COMMAND_S = 60.0
-# ``host_key`` and ``SecureShell`` use the same order, so that both pick the same key of a host.
+# The host key algorithms, best first. ``host_key`` and ``SecureShell`` share this list, so that both pick the
+# same key if a host has several.
 _KEY_KINDS = ("ssh-ed25519", "ecdsa-sha2-nistp256", "rsa-sha2-512", "rsa-sha2-256")
 
 
 class ShellError(KvorumError):
-    """The connection or a command failed. The sentence names the host."""
+    """The connection or a command failed. The message names the host."""
 
 
 class HostUnreachable(ShellError):
@@ -65,7 +66,7 @@ async def host_key(address: str, port: int = PORT) -> str:
 
 
 class SecureShell:
-    """A connection as root. Use as an async context manager; raises ``ShellError``."""
+    """An SSH connection as root. Use it as an async context manager. Failures raise ``ShellError``."""
 
     def __init__(
         self,
@@ -179,7 +180,7 @@ class SecureShell:
 
 
 def changed_key(address: str, expected: str, seen: str) -> str:
-    """Returns the error for a host whose key is not the expected one."""
+    """Returns the error message for an SSH host key that has changed."""
     return (
         f"the SSH host key of {address} has changed: its fingerprint is {seen}, expected was {expected}. "
         "If the machine was reinstalled, confirm the new fingerprint with --hostkey. If not, an attacker "
@@ -200,5 +201,5 @@ def _bytes(value: object) -> bytes:
 
 
 def _quiet() -> None:
-    """Hide asyncssh's log lines for every command. This module's errors are informative enough."""
+    """Stop asyncssh from logging every command. This module's errors are informative enough."""
     logging.getLogger("asyncssh").setLevel(logging.WARNING)

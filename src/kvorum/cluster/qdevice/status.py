@@ -1,4 +1,4 @@
-"""Asks this node's corosync-qdevice for its status, in the way of corosync-qdevice-tool(8)."""
+"""Asks this node's corosync-qdevice for its status, over the same socket as corosync-qdevice-tool(8)."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class NotRunning(KvorumError):
 async def ask(socket: Path = SOCKET) -> dict[str, str]:
     """Returns the verbose status of corosync-qdevice, as a mapping from each line's label to its value.
 
-    Raises ``NotRunning``, and ``DeadlineExceeded`` if the daemon does not answer.
+    Raises ``NotRunning`` if the daemon is stopped, and ``DeadlineExceeded`` if it does not answer.
     """
     try:
         async with asyncio.timeout(ASK_S):
@@ -38,7 +38,7 @@ async def ask(socket: Path = SOCKET) -> dict[str, str]:
 
 
 def parse(text: str) -> dict[str, str]:
-    """Returns the labels and values of a status. If a label occurs twice, the first one counts."""
+    """Returns the "label: value" lines of a status as a mapping. A repeated label keeps its first value."""
     verdict, _, body = text.partition("\n")
     if verdict != "OK":
         raise KvorumError(f"corosync-qdevice answers: {text.strip() or 'nothing'}")

@@ -1,4 +1,4 @@
-"""Writes the QDevice's changes to the store, and repeats them until they succeed or are refused."""
+"""Writes the QDevice's settings to the store, and retries after a conflict or a loss of quorum."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ async def wait_quorate(store: Store) -> None:
 async def until_written(
     store: Store, log: Callable[[str], None], change: Callable[[], Awaitable[None]]
 ) -> None:
-    """Call ``change`` until it succeeds. Without quorum, log a line and wait, without a time limit.
+    """Call ``change`` until it succeeds. If there is no quorum, log a line and wait indefinitely for it.
 
     ``change`` must read the current state each time, because it may be called several times. Raises
     ``Conflict`` after repeated conflicts with other changes.
@@ -65,9 +65,10 @@ async def edit_configuration(store: Store, edit: Callable[[Configuration], Confi
 
 
 def configuration(store: Store) -> tuple[int, Configuration]:
-    """Returns the store's file version of corosync.conf (not its config_version), and its content.
+    """Returns the file version and the parsed content of the store's corosync.conf.
 
-    Raises ``Conflict`` if the file does not exist.
+    The file version is the store's own number for the file, not the config_version. Raises ``Conflict`` if
+    the file does not exist.
     """
     file = store.read(CONFIGURATION)
     if file is None:
@@ -76,7 +77,7 @@ def configuration(store: Store) -> tuple[int, Configuration]:
 
 
 async def transact(store: Store, operations: Sequence[Operation]) -> None:
-    """Apply the operations in one transaction, provided that none of their files changes in the meantime."""
+    """Apply the operations in one transaction. It fails if somebody changes one of the files meanwhile."""
     if not operations:
         return
     expect = []
@@ -88,5 +89,5 @@ async def transact(store: Store, operations: Sequence[Operation]) -> None:
 
 
 def deletions(store: Store, paths: Sequence[str]) -> list[Operation]:
-    """Returns the operations that delete those of the files that exist."""
+    """Returns a delete operation for each of the paths that exists."""
     return [Delete(path) for path in paths if store.read(path) is not None]

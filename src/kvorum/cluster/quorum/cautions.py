@@ -10,12 +10,12 @@ from kvorum.cluster.quorum.shape import Shape
 
 @dataclass(frozen=True, slots=True)
 class Caution:
-    """One warning. The web interface translates it by its ``kind``."""
+    """One warning about the cluster's setup. The web interface looks up the translation by ``kind``."""
 
     kind: str
     sentence: str
     node: str = ""
-    """The node that the warning is about, if it is about one."""
+    """The node that the warning is about, or "" if it is about the whole cluster."""
 
 
 def cautions(shape: Shape) -> tuple[Caution, ...]:
@@ -65,7 +65,7 @@ def _weights(shape: Shape) -> Iterator[Caution]:
 
 
 def _indispensable(shape: Shape, votes: int) -> bool:
-    """Returns whether the cluster loses its majority without a voter that has this many votes."""
+    """Returns whether a voter with this many votes is needed for every majority."""
     return 2 * (shape.total - votes) <= shape.total
 
 

@@ -1,7 +1,8 @@
 """Explains a cluster's quorum: needed votes, missing voters, what may still fail, and what to do. Pure.
 
-The web interface and ``pvecm status`` show these sentences. The store can be read-only although Corosync has
-quorum, and the other way round (``kvorum.store.protocol.views``). In that case, the explanation says so.
+The web interface and ``pvecm status`` show the explanation. It also points out when the store and Corosync
+disagree. The store can be read-only although Corosync has quorum (``kvorum.store.protocol.views``). The store
+can also be writable for a moment after Corosync has lost quorum.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from kvorum.cluster.quorum.losses import Choice, Sets, losses, returns
 from kvorum.cluster.quorum.shape import DEVICE, Shape, Voter, holds
 
 _SHOWN = 8
-"""The maximum number of alternatives that a sentence lists. The API returns all of them."""
+"""The maximum number of sets of voters that a sentence lists. The API returns all sets."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,11 +39,11 @@ class Explanation:
     present: int
     """The votes that are present."""
     needed: int
-    """The votes that make a quorum."""
+    """The number of votes that are needed for quorum."""
     may_fail: int
-    """How many voters, no matter which, may fail at once without ending quorum. 0 if there is no quorum."""
+    """How many voters may fail at once without ending quorum, in the worst case. 0 if there is no quorum."""
     fatal: tuple[str, ...]
-    """The voters whose failure alone would end quorum."""
+    """The single points of failure: quorum ends if any one of these voters fails."""
     missing: tuple[str, ...]
     """The voters that are missing."""
     losses: Sets
@@ -162,7 +163,7 @@ def _way_back(shape: Shape, back: Sets) -> str:
 
 
 def _disagreement(quorate: bool, store: StoreAccess | None) -> list[str]:
-    """Returns a message if Corosync has quorum but the store is read-only, or the other way round."""
+    """Returns a message if the store is read-only despite quorum, or writable without quorum."""
     if store is None or store.writable == quorate:
         return []
     if store.writable:
@@ -172,7 +173,7 @@ def _disagreement(quorate: bool, store: StoreAccess | None) -> list[str]:
 
 
 def _alternatives(sets: Sets, word: str) -> str:
-    """Returns the alternatives as text. "Any 1 of a, b" is written as "a or b"."""
+    """Returns the sets of voters as a phrase. For example, a choice of one from a and b becomes "a or b"."""
     parts = [_together(together, word) for together in sets[:_SHOWN]]
     more = f"; and {len(sets) - _SHOWN} more" if len(sets) > _SHOWN else ""
     return (f", {word} " if len(parts) == 2 else "; ").join(parts) + more

@@ -1,7 +1,8 @@
 """Finds the smallest sets of voters whose failure ends quorum, or whose return restores it. Pure.
 
-Voters with the same effect are grouped, so that "any 16 of 32" is one result and not 600 million. Supersets
-of a result are skipped, because removing more voters never adds votes.
+Interchangeable voters, such as nodes with the same number of votes, are grouped. So "any 16 of 32" is one
+result instead of 600 million. Supersets of a result are skipped: if the failure of two voters ends quorum, so
+does the failure of these two and a third.
 """
 
 from __future__ import annotations
@@ -13,12 +14,15 @@ from typing import TypeAlias
 from kvorum.cluster.quorum.shape import DEVICE, Shape, Voter, holds
 
 LOOKS_MOST = 20_000
-"""The maximum number of combinations to try. If the nodes' votes vary widely, the results are incomplete."""
+"""The maximum number of combinations of voters to try.
+
+The search reaches this limit if the nodes' votes vary widely. Its results are then incomplete.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """A part of a set of voters: any ``count`` of the voters in ``names``."""
+    """A selection of voters: any ``count`` of the voters in ``names``, such as "any 2 of a, b, c"."""
 
     count: int
     names: tuple[str, ...]
@@ -57,7 +61,10 @@ def returns(shape: Shape) -> Sets:
 
 
 def _kinds(shape: Shape, *, present: bool) -> list[tuple[str, ...]]:
-    """Returns the present (or missing) voters, grouped by their effect. The most votes come first."""
+    """Returns groups of interchangeable voters. ``present`` selects the present or the missing voters.
+
+    The nodes with the most votes come first. The QDevice is a group of its own, and comes last.
+    """
     nodes = [node for node in shape.nodes if node.present is present]
     kinds: dict[tuple[int, bool], list[str]] = {}
     for node in nodes:
@@ -98,7 +105,10 @@ def _spelled(kinds: Sequence[tuple[str, ...]], found: Sequence[tuple[int, ...]])
 
 
 def _heaviest(kinds: Sequence[tuple[str, ...]], hit: Callable[[frozenset[str]], bool]) -> tuple[int, ...]:
-    """Picks voters greedily, most votes first, until ``hit`` is true. Returns how many each group gave."""
+    """Returns how many voters to take from each group so that ``hit`` is true for the chosen voters.
+
+    The choice is greedy: it starts with the first group, whose nodes have the most votes.
+    """
     counts = [0] * len(kinds)
     taken: set[str] = set()
     for index, name in ((index, name) for index, kind in enumerate(kinds) for name in kind):

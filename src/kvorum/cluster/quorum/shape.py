@@ -27,7 +27,7 @@ class Device:
     algorithm: str = "ffsplit"
     host: str = ""
     guest_on: str = ""
-    """The node that runs the QDevice as a guest of this cluster. Empty if there is none."""
+    """If the QDevice runs in a guest of this cluster, the name of that guest's node. Otherwise ""."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +50,7 @@ class Shape:
     expected: int | None = None
     """Corosync's expected votes, or ``None`` if they equal the sum of all votes.
 
-    ``pvecm expected`` and last_man_standing make the two differ.
+    The expected votes can differ from that sum after ``pvecm expected``, or with last_man_standing.
     """
     links: int = 0
     """The number of links between the nodes, or 0 if it is unknown."""
@@ -66,7 +66,7 @@ class Shape:
 
     @property
     def needed(self) -> int:
-        """The votes that make a quorum: more than half, or one with two_node."""
+        """The number of votes needed for quorum: more than half of ``total``, or 1 if two_node is set."""
         return 1 if self.rules.two_node else self.total // 2 + 1
 
     @property
@@ -92,10 +92,11 @@ def votes(shape: Shape, nodes: Set[str], *, device: bool) -> int:
 
 
 def holds(shape: Shape, nodes: Set[str], *, device: bool) -> bool:
-    """Returns whether these nodes alone have quorum after the membership has settled.
+    """Returns whether a partition of these nodes has quorum, once its membership is stable.
 
-    ``device`` says whether they reach the QDevice. States that Corosync remembers beyond the votes, such as
-    wait_for_all after a start, are not considered.
+    ``device`` says whether the nodes reach the QDevice. Rules that depend on the cluster's history are
+    ignored. For example, wait_for_all makes Corosync deny quorum after a start until all nodes have been
+    online.
     """
     if not nodes:
         return False
@@ -110,7 +111,7 @@ def goes_on(shape: Shape, sides: Sequence[Set[str]], reach_device: Collection[in
     """Returns, for each partition in ``sides``, whether it has quorum.
 
     ``reach_device`` contains the indexes of the partitions that reach the QDevice. The QDevice gives its vote
-    to the largest of them, and in a tie to the one with the lowest node id.
+    to the largest of these partitions. In a tie, the partition with the lowest node id wins.
     """
     order = {node.name: number for number, node in enumerate(shape.nodes)}
     asking = [index for index in reach_device if sides[index] and _grants(shape, sides[index])]
@@ -119,9 +120,9 @@ def goes_on(shape: Shape, sides: Sequence[Set[str]], reach_device: Collection[in
 
 
 def _grants(shape: Shape, nodes: Set[str]) -> bool:
-    """Returns whether the QDevice gives its vote to these nodes if no others ask for it.
+    """Returns whether the QDevice would vote for a partition of these nodes, if no other partition competes.
 
-    With ffsplit, they have to be at least half of the nodes. With lms, any nodes get the vote.
+    With ffsplit, the partition needs at least half of the cluster's nodes. With lms, one node is enough.
     """
     if shape.device is None or not nodes:
         return False

@@ -1,7 +1,8 @@
-"""Computes the differences between the nodes' clocks from one node's requests to the others. Pure.
+"""Computes how far the other nodes' clocks differ from this node's clock. Pure.
 
-The other node is assumed to read its clock halfway through the request, so the error is at most half the
-round trip (as in NTP, RFC 5905 section 8). So the fastest of several answers is the most exact.
+This node asks each other node for its time, and assumes that the time was read halfway through the request.
+So the error is at most half the round trip (as in NTP, RFC 5905 section 8), and the fastest of several
+answers is the most exact.
 """
 
 from __future__ import annotations
@@ -10,9 +11,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 APART_S, TOGETHER_S = 1.0, 0.5
-"""The clock difference in seconds at which a warning starts, and the one below which it ends.
+"""The thresholds for the warning about a wrong clock, in seconds.
 
-NTP keeps clocks within milliseconds.
+The warning starts at a difference of ``APART_S``, and ends below ``TOGETHER_S``. For comparison, NTP keeps
+clocks within milliseconds of each other.
 """
 
 
@@ -20,8 +22,8 @@ NTP keeps clocks within milliseconds.
 class Answer:
     """One reading of another node's clock.
 
-    ``theirs_s`` is the other node's time. ``asked_s`` and ``answered_s`` are the times of the request and the
-    answer by this node's clock.
+    ``theirs_s`` is the time that the other node reported. ``asked_s`` is when the request was sent, and
+    ``answered_s`` is when the answer arrived. Both are measured on this node's clock.
     """
 
     asked_s: float
@@ -38,9 +40,10 @@ class Offset:
 
 
 def offset(answers: Sequence[Answer]) -> Offset | None:
-    """Returns the offset from the fastest answer, or ``None`` if no answer is usable.
+    """Returns the clock offset according to the fastest answer, or ``None`` if no answer is usable.
 
-    An answer with a negative duration is not usable: this node's clock was set in the meantime.
+    An answer is unusable if its round trip is negative, which means that this node's clock was set back
+    during the request.
     """
     usable = [one for one in answers if one.answered_s >= one.asked_s]
     if not usable:
@@ -51,9 +54,10 @@ def offset(answers: Sequence[Answer]) -> Offset | None:
 
 
 def wrong(here: str, offsets: Mapping[str, Offset], had: frozenset[str]) -> frozenset[str]:
-    """Returns the nodes whose clocks differ from the median. With only two nodes, the other one is blamed.
+    """Returns the nodes whose clocks differ from the median of all clocks by ``APART_S`` or more.
 
-    ``had`` contains the nodes whose clocks were wrong at the last check. A lower limit applies to them
+    With only two clocks, this node's clock (``here``) is taken as correct. ``had`` contains the nodes whose
+    clocks were wrong at the last check. They count as wrong until the difference drops below ``TOGETHER_S``
     (hysteresis).
     """
     ahead = {here: 0.0} | {node: one.ahead_s for node, one in offsets.items()}

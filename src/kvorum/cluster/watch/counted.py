@@ -1,4 +1,4 @@
-"""Reads Corosync's link statistics on this node. Imports little, because ``pvecm status`` uses it."""
+"""Reads Corosync's link statistics on this node. Has few imports, so that ``pvecm status`` starts fast."""
 
 from __future__ import annotations
 
@@ -36,10 +36,10 @@ def counted(keys: Sequence[Key]) -> dict[Key, Counted]:
 
 
 def link_lines(names: Sequence[tuple[int, str]], links: Sequence[int]) -> list[str]:
-    """Returns the lines of the link table in ``pvecm status``, or none if Corosync has no link statistics.
+    """Returns the lines of the link table in ``pvecm status``.
 
-    ``names`` contains the id and name of each other node. Raises ``CorosyncError`` if Corosync is not
-    running.
+    The result is empty if Corosync has no link statistics. ``names`` contains the id and name of each other
+    node. Raises ``CorosyncError`` if Corosync is not running.
     """
     rows = counted([(nodeid, link) for nodeid, _ in names for link in links])
     if not rows:

@@ -1,7 +1,8 @@
 """Computes the state of a node's links from Corosync's statistics (``stats.knet`` in cmap_keys(7)). Pure.
 
-Corosync sends pings on every link all the time. Loss is the share of pings without an answer in the last
-minute. A link that loses a tenth of its frames in each direction loses a fifth of its pings.
+Corosync sends pings on every link all the time. Loss is the percentage of the last minute's pings that got no
+answer. Both the ping and its answer can be lost, so a link that drops 10 % of its frames shows a loss of
+about 20 %.
 """
 
 from __future__ import annotations
@@ -13,14 +14,15 @@ from typing import TypeAlias
 WINDOW_S = 60.0
 """Seconds over which loss is counted."""
 LOSS_PERCENT, LOSS_OVER_PERCENT = 5.0, 2.0
-"""The packet loss at which a warning starts, and the loss below which it ends (hysteresis)."""
+"""The thresholds for the warning about lost pings: it starts at 5 %, and ends below 2 % (hysteresis)."""
 SLOW_US, SLOW_OVER_US = 10_000, 6_000
-"""The latency in microseconds at which a warning starts, and the latency below which it ends.
+"""The thresholds for the warning about latency, in microseconds: it starts at 10 ms, and ends below 6 ms.
 
-Latency matters because Corosync's token (timeout: 1 s) and every change pass through all nodes.
+Latency matters because every change of the store passes through all nodes. So does Corosync's token, which
+times out after 1 s.
 """
 _LEAST_PINGS = 30
-"""The minimum number of pings from which loss is computed. With fewer, one lost ping would count too much."""
+"""The minimum number of pings needed to compute the loss. With fewer, one lost ping would weigh too much."""
 
 Key: TypeAlias = tuple[int, int]
 """A peer's node id and a link's number."""
@@ -41,12 +43,12 @@ class Counted:
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """The statistics of all links at the time ``at``, which is in seconds of a monotonic clock."""
+    """The statistics of all links at one moment. ``at`` is that moment, in seconds of a monotonic clock."""
 
     at: float
     links: Mapping[Key, Counted]
     away: frozenset[int] = frozenset()
-    """Node ids of the peers that were not members at that moment."""
+    """The node ids of the peers that were offline when the sample was taken."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +74,11 @@ class Trouble:
 
 
 def kept(samples: tuple[Sample, ...], new: Sample) -> tuple[Sample, ...]:
-    """Returns the samples of the last ``WINDOW_S`` seconds and the one before them, the oldest first."""
+    """Returns the samples with ``new`` appended and outdated ones dropped, the oldest first.
+
+    The result has the samples of the last ``WINDOW_S`` seconds, and one older sample as the starting point
+    for counting loss.
+    """
     young = [sample for sample in samples if new.at - sample.at < WINDOW_S]
     older = samples[: len(samples) - len(young)][-1:]
     return (*older, *young, new)
@@ -81,8 +87,8 @@ def kept(samples: tuple[Sample, ...], new: Sample) -> tuple[Sample, ...]:
 def measured(samples: tuple[Sample, ...]) -> tuple[LinkState, ...]:
     """Returns the state of each link in the newest sample.
 
-    Loss is counted from the oldest sample that is comparable, that is, taken after the last restart of the
-    link or the peer.
+    Loss is computed by comparing the newest sample with the oldest one. Samples from before the last restart
+    of the link or the peer are skipped.
     """
     newest = samples[-1]
     return tuple(
@@ -100,7 +106,7 @@ def _loss(samples: tuple[Sample, ...], key: Key) -> float | None:
         if before is None or before.pings > now.pings or before.pongs > now.pongs:
             continue  # Corosync or the link has restarted since then
         if now.downs - before.downs == 1:
-            continue  # The peer restarted between two samples. A lossy link would go down more than once.
+            continue  # One outage is taken as a restart of the peer. A lossy link goes down more often.
         sent, answered = now.pings - before.pings, now.pongs - before.pongs
         if sent < _LEAST_PINGS:
             return None
@@ -114,9 +120,9 @@ def troubles(
 ) -> frozenset[Trouble]:
     """Returns the faults of the links to the nodes in ``members``.
 
-    Links to offline nodes are ignored, because the explanation of the quorum reports those nodes. ``had``
-    contains the faults of the last check; each ends only when its value drops below a lower limit
-    (hysteresis).
+    Links to offline nodes are ignored, because ``cluster.quorum`` already reports those nodes. ``had``
+    contains the faults of the last check. Such a fault lasts until the loss drops below
+    ``LOSS_OVER_PERCENT``, or the latency below ``SLOW_OVER_US`` (hysteresis).
     """
     found = set()
     for state in states:

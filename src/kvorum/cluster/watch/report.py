@@ -21,7 +21,7 @@ class LinkRow(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ClockRow(msgspec.Struct, frozen=True, array_like=True):
-    """The difference to a peer's clock."""
+    """The difference between a peer's clock and this node's clock."""
 
     to: str
     ahead_ms: float
@@ -54,7 +54,7 @@ def encode(report: Report) -> bytes:
 
 
 def decode(published: Mapping[str, bytes]) -> dict[str, Report]:
-    """Returns the reports by node, sorted. Those that can't be read are skipped."""
+    """Returns the published reports by node name, sorted. Reports that can't be decoded are skipped."""
     found = {}
     for node, value in sorted(published.items()):
         try:
@@ -65,7 +65,7 @@ def decode(published: Mapping[str, bytes]) -> dict[str, Report]:
 
 
 def warnings(reports: Mapping[str, Report]) -> tuple[Warning, ...]:
-    """Returns the warnings of all nodes without duplicates. Both ends of a link report its faults."""
+    """Returns the warnings of all nodes. A fault that both ends of a link report appears only once."""
     found: dict[tuple[str, tuple[str, ...], int | None], Warning] = {}
     for report in reports.values():
         for warning in report.warnings:

@@ -1,9 +1,13 @@
 """Watches this node's links and its peers' clocks, publishes their state, and logs each change once.
 
-The watcher polls Corosync's link statistics every 10 s, because Corosync has no event for them. Every minute,
-it asks each peer for its time over TLS. Publishing the time in the store would not work, because the delay of
-a published value is unknown, while the error of an answer is at most half its round trip. The request carries
-no ticket: a node whose clock is minutes off would refuse the ticket, and that is exactly the node to detect.
+The watcher polls Corosync's link statistics every 10 s, because Corosync has no event for them.
+
+Every minute, the watcher asks each peer for its time over TLS. The error of such an answer is at most half
+its round trip. The peers could publish their time in the store instead, but the delay of a published value is
+unknown.
+
+The request for the time carries no login ticket. A peer whose clock is minutes off would refuse the ticket,
+so the worst clocks would go undetected.
 """
 
 from __future__ import annotations
@@ -47,7 +51,10 @@ class Watcher:
         count: Callable[[list[links.Key]], dict[links.Key, links.Counted]] | None = None,
         port: int = PORT,
     ) -> None:
-        """``note`` writes a sentence to the cluster's log. ``count`` returns Corosync's statistics."""
+        """Create the watcher.
+
+        ``note`` writes a message to the cluster's log. ``count`` returns Corosync's link statistics.
+        """
         self._store, self._note, self._port = store, note, port
         self._count = count or counted
         self._samples: tuple[links.Sample, ...] = ()
@@ -58,7 +65,7 @@ class Watcher:
         self._said: frozenset[tuple[str, tuple[str, ...], int | None]] = frozenset()
 
     async def watch(self) -> None:
-        """Check and publish until cancelled."""
+        """Check the links and clocks, and publish the result, every ``EVERY_S`` seconds until cancelled."""
         while True:
             try:
                 await self.look()
@@ -67,7 +74,7 @@ class Watcher:
             await asyncio.sleep(EVERY_S)
 
     async def look(self, now: float | None = None) -> Report:
-        """Check the links once, and the clocks if it is time, and publish the result."""
+        """Check the links once, and publish the result. Also check the clocks if their check is due."""
         now = time.monotonic() if now is None else now
         membership = self._store.membership
         if membership.cluster is None:
@@ -127,8 +134,9 @@ class Watcher:
     def _say(self, report: Report) -> None:
         """Log the beginning and the end of each fault once.
 
-        Only one node also writes the fault to the cluster's log. For a link, that is the one of its two nodes
-        whose name sorts first. For a clock, it is the node whose clock is wrong.
+        Every node that sees a fault writes it to its own log, but only one node writes it to the cluster's
+        log. A wrong clock is reported by its own node. If a fault concerns two nodes, as a link does, the
+        node whose name sorts first reports it.
         """
         now = {(one.kind, one.nodes, one.link): one.sentence for one in report.warnings}
         for key in sorted(now.keys() - self._said, key=str):
