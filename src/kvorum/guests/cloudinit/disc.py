@@ -9,7 +9,7 @@ VOLUME_BYTES = 4 << 20
 
 
 def disc(label: str, files: Mapping[str, str]) -> bytes:
-    """Returns an ISO image that contains ``files``, which maps paths to their content.
+    """Returns an ISO image with the given files. ``files`` maps each file's path to its content.
 
     Raises ``ValueError`` if the image is larger than ``VOLUME_BYTES``.
     """

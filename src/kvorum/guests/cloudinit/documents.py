@@ -1,9 +1,12 @@
 """Generates the files of a cloud-init drive from the guest's settings. Pure and deterministic.
 
-The formats are described in cloud-init's manual: "NoCloud" (user-data, meta-data, network-config version 1,
-vendor-data) and "Config drive" version 2 (OpenStack's meta_data.json, and the network as interfaces(5), which
-cloudbase-init reads too). The texts are YAML with JSON strings as scalars, so a user's input can't change
-their structure.
+Two formats are supported. Both are described in cloud-init's manual:
+
+- "NoCloud" has the files user-data, meta-data, network-config (version 1) and vendor-data.
+- "Config drive" (version 2) has OpenStack's meta_data.json, and describes the network in the format of
+  interfaces(5). cloudbase-init reads this format too.
+
+In the YAML files, text values are quoted as JSON strings, so a user's input can't change a file's structure.
 """
 
 from __future__ import annotations
@@ -30,8 +33,8 @@ def generated(cloud: Cloud) -> dict[str, str]:
 def with_meta(cloud: Cloud, texts: Texts) -> dict[str, str]:
     """Returns ``texts`` with the generated meta-data added under the key ``meta``.
 
-    The instance id is a hash of the user data and the network data, so cloud-init runs again if either
-    changes.
+    The meta-data contains an instance id, which is a hash of the user data and the network data. So if either
+    changes, cloud-init sees a new instance and runs again.
     """
     instance = hashlib.sha256("\0".join([texts["user"], texts["network"]]).encode()).hexdigest()[:40]
     if cloud.kind == "nocloud":
@@ -62,7 +65,7 @@ def files(cloud: Cloud, texts: Texts) -> tuple[str, dict[str, str]]:
 
 
 _BREAKS = {number: f"\\u{number:04x}" for number in (0x7F, 0x85, 0x2028, 0x2029, 0xFEFF)}
-"""Characters that YAML treats as line ends or refuses, while JSON accepts them."""
+"""Escapes for characters that JSON allows in a string, but YAML rejects or treats as line breaks."""
 
 
 def _text(value: str) -> str:

@@ -1,7 +1,7 @@
 """Creates a guest's cloud-init drive on its storage, and updates it when the settings have changed.
 
-The section ``[special:cloudinit]`` of the configuration records the settings that the drive was written with.
-Comparing it with the current settings shows which changes are pending.
+When the drive is written, the settings on it are recorded in the section ``[special:cloudinit]`` of the
+guest's configuration. A change is pending if a current setting differs from the recorded one.
 """
 
 from __future__ import annotations
@@ -40,15 +40,15 @@ class CloudInit:
     ) -> VolumeId:
         """Create the volume for a guest's cloud-init drive, and return its id.
 
-        An existing volume with that name is reused, because ``write`` overwrites it anyway. If ``like`` is
-        given, the new volume gets the file format of that volume, provided that the storage supports the
-        format.
+        If the volume already exists, it is reused, because ``write`` overwrites it anyway. If another volume
+        is passed as ``like``, the new volume gets the same file format, provided that the storage supports
+        this format.
         """
         kind = self._storages.get(storage)
         return await self._place(vmid, _volume(kind, vmid, like), reserving)
 
     async def _place(self, vmid: int, volume: VolumeId, reserving: Reserving = reserve_silently) -> VolumeId:
-        """Create a drive's volume with exactly this name, unless it exists."""
+        """Create the volume ``volume`` for a cloud-init drive, unless it already exists."""
         kind = self._storages.of(volume)
         async with asyncio.timeout(_DEADLINE_S):
             await kind.activate()
@@ -59,9 +59,10 @@ class CloudInit:
         return await kind.allocate(owner(volume) or vmid, VOLUME_BYTES, kind.format(volume), name, reserving)
 
     async def texts(self, config: GuestConfig) -> dict[str, str]:
-        """Returns the drive's ``user``, ``network`` and ``meta`` data, and ``vendor`` if a snippet sets it.
+        """Returns the content of the drive's files, under the keys ``user``, ``network`` and ``meta``.
 
-        Raises ``GuestError`` with the name of a snippet that can't be read.
+        A snippet (a user's own file, named in ``cicustom``) replaces the generated content. The key
+        ``vendor`` exists only if a snippet provides it. Raises ``GuestError`` if a snippet can't be read.
         """
         cloud = Cloud.of(config)
         found = documents.generated(cloud)
@@ -69,7 +70,7 @@ class CloudInit:
         return {**documents.with_meta(cloud, {**found, **own}), **own}
 
     async def write(self, config: GuestConfig, key: str) -> None:
-        """Write the present settings to the guest's drive. Raises ``GuestError``."""
+        """Write the current settings to the cloud-init drive. Raises ``GuestError`` or ``StorageError``."""
         cloud = Cloud.of(config)
         if cloud.kind == "opennebula":
             raise GuestError("citype: 'opennebula' is not supported; choose nocloud or configdrive2")
@@ -85,9 +86,10 @@ class CloudInit:
             raise GuestError(f"{key}: '{volume}' can't be written: {error}") from error
 
     async def refresh(self, config: GuestConfig) -> GuestConfig:
-        """Rewrite the guest's cloud-init drive, if it has one, before a start.
+        """Rewrite the guest's cloud-init drive, if it has one. Call this before the guest starts.
 
-        Returns the configuration with the written settings recorded in ``[special:cloudinit]``.
+        Returns an updated configuration, in which ``[special:cloudinit]`` records the settings that are now
+        on the drive.
         """
         if (key := drive_of(config)) is None:
             return config
@@ -118,7 +120,10 @@ def noted(config: GuestConfig) -> Mapping[str, str]:
 
 
 def with_note(config: GuestConfig) -> GuestConfig:
-    """Returns the configuration with its current cloud-init settings recorded as written to the drive."""
+    """Returns the configuration with its current cloud-init settings copied to ``[special:cloudinit]``.
+
+    That section records which settings are on the drive.
+    """
     if noted(config) == told(config):
         return config
     return config.with_document(config.document.with_section(SECTION, dict(sorted(told(config).items()))))
@@ -148,7 +153,7 @@ def _shown(key: str, value: str) -> str:
 
 
 def _volume(kind: StorageKind, vmid: int, like: VolumeId | None) -> VolumeId:
-    """Returns the volume id for a cloud-init drive. Only on file storages does the name have an extension."""
+    """Returns the volume id for a cloud-init drive. On file storages, the name has a file extension."""
     wanted = [f"{vmid}/vm-{vmid}-cloudinit.{like.name.rpartition('.')[2]}"] if like is not None else []
     for name in (*wanted, f"{vmid}/vm-{vmid}-cloudinit.raw", f"vm-{vmid}-cloudinit"):
         volume = VolumeId(kind.id, name)
@@ -174,16 +179,17 @@ def _read(path: Path) -> str:
     if data.startswith(b"\x1f\x8b"):
         raise ValueError("it is compressed; unpack it with gunzip")
     try:
-        return data.decode("utf-8-sig")  # cloud-init checks the first characters, so remove a byte-order mark
+        # Remove any byte-order mark, because cloud-init detects a file's type from its first characters.
+        return data.decode("utf-8-sig")
     except UnicodeDecodeError as error:
         raise ValueError(f"its text is not UTF-8 (at byte {error.start}); save it as UTF-8") from None
 
 
 async def _replace(path: Path, format: str, image: bytes) -> None:
-    """Replace the content of a drive, in the given image format. Raises ``OSError`` or ``StorageError``.
+    """Write an ISO image to a drive's volume, in the given format. Raises ``OSError`` or ``StorageError``.
 
-    A file is replaced as a whole, because the old one may have any size, format and owner, or be a link. A
-    block device is overwritten.
+    A block device is overwritten in place. A file is replaced with a new file, because the old file may be a
+    link, or may have the wrong size, format or owner.
     """
     if await asyncio.to_thread(path.is_block_device):
         await asyncio.to_thread(_overwrite, path, image)

@@ -1,4 +1,4 @@
-"""Hashes passwords for cloud-init like in /etc/shadow (crypt(5), SHA-512). The plain text is never stored."""
+"""Hashes cloud-init passwords as in /etc/shadow (crypt(5), SHA-512). The plain text is never stored."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ def is_hash(text: str) -> bool:
 
 
 def hashed(password: str) -> str:
-    """Hashes a password with a new salt. An existing hash is returned unchanged. Raises ``KvorumError``."""
+    """Returns the hash of a password, made with a new salt. Raises ``KvorumError``.
+
+    If ``password`` is already a hash, it is returned unchanged.
+    """
     if is_hash(password):
         return password
     phrase = password.encode()

@@ -13,10 +13,10 @@ KEYS = frozenset({
     "cicustom", "cipassword", "citype", "ciupgrade", "ciuser", "name", "nameserver", "searchdomain",
     "sshkeys",
 })  # fmt: skip
-"""The settings that go onto the cloud-init drive, in addition to the numbered ones in ``FAMILIES``."""
+"""The settings that affect the cloud-init drive, apart from ``ipconfigN`` and ``netN`` (``FAMILIES``)."""
 FAMILIES = ("ipconfig", "net")
 SECTION = "special:cloudinit"
-"""The section of the configuration that records the settings that the drive was last written with."""
+"""The section of a guest's configuration that records which settings are on the cloud-init drive."""
 MASK = "**********"
 """The placeholder that is shown instead of a password."""
 
@@ -32,7 +32,7 @@ class Card:
 
 @dataclass(frozen=True, slots=True)
 class Cloud:
-    """All settings of a guest for cloud-init."""
+    """All cloud-init settings of a guest."""
 
     kind: str
     """The format of the cloud-init data (``citype``): ``nocloud`` or ``configdrive2``."""
@@ -45,7 +45,7 @@ class Cloud:
     nameservers: tuple[str, ...]
     search_domains: tuple[str, ...]
     custom: Mapping[str, VolumeId]
-    """The snippets from ``cicustom`` that replace generated files, by kind, such as ``user``."""
+    """The user's own files (``cicustom``) that replace generated ones. Keys are kinds, such as ``user``."""
 
     @classmethod
     def of(cls, config: GuestConfig) -> Cloud:

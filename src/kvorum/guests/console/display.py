@@ -1,7 +1,7 @@
 """Connects a client to a guest's VNC display by websocket, and takes screenshots.
 
-QEMU does not listen for VNC clients (``-vnc none``). For each client, the daemon passes QEMU one end of a
-socket pair by QMP, so other guests and users have nothing to connect to.
+QEMU does not listen for VNC clients (``-vnc none``), so other guests and users have nothing to connect to.
+Instead, the daemon creates a socket pair for each client, and passes one end to QEMU over QMP.
 """
 
 from __future__ import annotations

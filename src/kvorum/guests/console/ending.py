@@ -6,11 +6,14 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu.guest import RunningGuest
 
 END_DEADLINE_S = 5.0
-"""How long to wait for QEMU to exit after a console has closed. QEMU closes its sockets before it exits."""
+"""How long to wait for QEMU to exit after it has closed a console connection.
+
+QEMU closes its sockets before it exits, so only this wait shows whether the guest has stopped.
+"""
 
 
 async def why_ended(manager: GuestManager, guest: RunningGuest) -> str:
-    """Returns a message for the client that says why QEMU has closed its console."""
+    """Returns a message for the client that says why QEMU has closed the console connection."""
     vmid, here = guest.vmid, manager.store.node
     if not await guest.process.wait(END_DEADLINE_S):
         return f"VM {vmid} closed this console; open the console again"

@@ -94,7 +94,7 @@ async def passed(
     typing = asyncio.create_task(typed(), name=f"type VM {guest.vmid}")
     done = await until_first(showing, typing)
     if typing in done and typing.exception() is None:
-        return ""  # the client has closed
+        return ""  # the client has closed the connection
     if showing in done and showing.exception() is not None and not guest.process.ended.is_set():
         return ""  # the client is gone
     return await why_ended(manager, guest)

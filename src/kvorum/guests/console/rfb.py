@@ -1,7 +1,8 @@
-"""Implements the handshake of the remote framebuffer protocol (RFC 6143, 7.1 to 7.3), for both sides.
+"""Implements both sides of the VNC handshake (the RFB protocol, RFC 6143, sections 7.1 to 7.3).
 
-This daemon checks the client's password, which is valid for one console. QEMU needs no password, because only
-this daemon can connect to it. Everything after the handshake (from ServerInit on) is passed on unchanged.
+The daemon sits between the VNC client and QEMU. It checks the client's password, which is valid for only one
+console session. QEMU asks for no password, because only the daemon can connect to it. Everything after the
+handshake (starting with the ServerInit message) is relayed unchanged.
 """
 
 from __future__ import annotations
@@ -60,8 +61,9 @@ def new_password() -> str:
 async def admit(client: ByteStream, send: Send, password: str, *, demanded: bool) -> None:
     """Act as the server in the RFB handshake with a client, up to and including its ClientInit message.
 
-    The shared flag in that message is ignored, because consoles are always shared. The client may skip
-    authentication unless ``demanded`` is set. Raises ``BadClient`` for a wrong password.
+    The client's request for shared or exclusive access is ignored, because consoles are always shared. If
+    ``demanded`` is true, the client must send the password. If it is false, the client may skip
+    authentication. Raises ``BadClient`` for a wrong password.
     """
     await send(VERSION)
     minor = _minor(await client.exactly(12))
@@ -105,19 +107,26 @@ async def enter(server: ByteStream, send: Send) -> None:
 
 
 def response(challenge: bytes, password: str) -> bytes:
-    """Encrypt the challenge with DES. The key is the password, with the bits of each byte reversed."""
+    """Returns the correct response to a VNC authentication challenge: the challenge encrypted with DES.
+
+    The key is the password, with the bits of each byte reversed.
+    """
     from cryptography.hazmat.decrepit.ciphers.algorithms import TripleDES
     from cryptography.hazmat.primitives.ciphers import Cipher
     from cryptography.hazmat.primitives.ciphers.modes import ECB
 
     key = password.encode("utf-8", "replace")[:PASSWORD_LENGTH].ljust(PASSWORD_LENGTH, b"\0")
     mirrored = bytes(int(f"{byte:08b}"[::-1], 2) for byte in key)
-    encryptor = Cipher(TripleDES(mirrored * 3), ECB()).encryptor()  # noqa: S305  # RFC 6143, 7.2.2; three equal keys are DES
+    encryptor = Cipher(TripleDES(mirrored * 3), ECB()).encryptor()  # noqa: S305  # RFC 6143, 7.2.2; 3DES with three equal keys is DES
     return encryptor.update(challenge) + encryptor.finalize()
 
 
 def _minor(version: bytes) -> int:
-    """Returns the protocol's minor version: 3, 7 or 8. Unknown ones count as 3. Raises ``BadClient``."""
+    """Returns which minor version of RFB to use with a client: 3, 7 or 8.
+
+    Versions above 8 count as 8, and other unknown versions count as 3. Raises ``BadClient`` if ``version`` is
+    not an RFB version message.
+    """
     if not version.startswith(b"RFB 003.") or not version[8:11].isdigit():
         raise BadClient(f"the client does not speak RFB: it sent {version!r}")
     number = int(version[8:11])

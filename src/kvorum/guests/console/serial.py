@@ -1,7 +1,8 @@
-"""Connects clients to guests' serial ports by websocket. All clients of a port share one connection.
+"""Connects clients to guests' serial ports by websocket.
 
-QEMU serves only one client at a time, and others would wait without notice. The daemon closes the connection
-when the last client leaves, so that other programs can use the port. The slowest client determines the speed.
+QEMU serves only one connection per serial port, and a second connection would hang without an error. So all
+clients of a port share the daemon's connection, and the slowest client determines the speed for all. When the
+last client leaves, the daemon closes the connection, so that other programs can use the port.
 """
 
 from __future__ import annotations
@@ -56,7 +57,7 @@ class _Line:
         try:
             while data := await self._reader.read(CHUNK_BYTES):
                 for looker in tuple(self._lookers):
-                    with contextlib.suppress(ConnectionError):  # the client's own task handles this
+                    with contextlib.suppress(ConnectionError):  # the client's own task handles its disconnect
                         await looker.send(data)
         except ConnectionError:
             pass  # QEMU was ended by a signal

@@ -1,9 +1,12 @@
 """Manages the SPICE sessions of this node's guests.
 
-A session begins when a user gets a connection file. The client opens one connection for each channel
-(display, inputs, sound, USB, …), all with the ticket and the password of the session. The first channel must
-connect within ``COME_TIMEOUT_S``. While any channel is open, more may connect. The session and its task end
-when the last channel closes. After that, the user needs a new file.
+A session begins when a user requests a connection file for the SPICE client. The file contains the session's
+ticket and password. The client uses them to open one connection for each channel (display, inputs, sound,
+USB, …). The first channel must connect within ``COME_TIMEOUT_S``. More channels may connect as long as at
+least one is open.
+
+Each session appears as a task in the task list. The session and its task end when the last channel closes. To
+connect again, the user needs a new file.
 """
 
 from __future__ import annotations
@@ -30,7 +33,10 @@ COME_TIMEOUT_S = 40.0
 """How long a session waits for its client."""
 MAX_SESSIONS, MAX_CHANNELS = 100, 64
 MAX_ASKING = 16
-"""The limit on unauthenticated channels per session. Anyone with the ticket can open such a channel."""
+"""The maximum number of unauthenticated channels in one session.
+
+The limit is needed because anyone with the session's ticket can open a channel without knowing the password.
+"""
 
 
 @dataclass(eq=False, slots=True)
@@ -46,7 +52,10 @@ class SpiceSession:
     left: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when the last channel has ended."""
     over: asyncio.Event = field(default_factory=asyncio.Event)
-    """Set when all channels must end, because the task was stopped."""
+    """Set when the session is ended, for example because its task was stopped.
+
+    All channels must then close.
+    """
     channels: set[object] = field(default_factory=set)
     asking: int = 0
     reason: str = ""
@@ -54,7 +63,10 @@ class SpiceSession:
 
     @contextlib.contextmanager
     def asks(self) -> Iterator[None]:
-        """Count a channel as unauthenticated during the block. Raises ``KvorumError`` at ``MAX_ASKING``."""
+        """Count a channel as unauthenticated while the ``with`` block runs.
+
+        Raises ``KvorumError`` if the session already has ``MAX_ASKING`` unauthenticated channels.
+        """
         if self.asking >= MAX_ASKING:
             raise KvorumError(f"{MAX_ASKING} SPICE channels of this session are being opened; try again")
         self.asking += 1
@@ -65,7 +77,7 @@ class SpiceSession:
 
     @contextlib.contextmanager
     def channel(self, name: str) -> Iterator[None]:
-        """Register an authenticated channel during the block.
+        """Register an authenticated channel as open while the ``with`` block runs.
 
         Raises ``KvorumError`` if the session has ended.
         """
@@ -179,7 +191,10 @@ async def _came(session: SpiceSession, guest: RunningGuest) -> bool:
 
 
 async def _until_over(session: SpiceSession, passing: Coroutine[None, None, str]) -> str:
-    """Run ``passing`` and return its result. Raises ``KvorumError`` if the session is ended first."""
+    """Await the coroutine ``passing``, which relays a channel, and return its result.
+
+    Raises ``KvorumError`` if the session is ended before the coroutine finishes.
+    """
     way = asyncio.create_task(passing, name=f"pass VM {session.vmid}")
     over = asyncio.create_task(session.over.wait(), name=f"SPICE session of VM {session.vmid}")
     if way in await until_first(way, over):

@@ -1,10 +1,12 @@
 """Carries out the handshake of a SPICE channel between a client and QEMU.
 
-The protocol is described at spice-space.org ("Spice Protocol", link messages). The client names a channel,
-gets a public key, and sends its password encrypted with that key. The daemon, not QEMU, checks the password.
-To be able to decrypt the password, the daemon replaces the public key in QEMU's reply with its own. The
-daemon then sends QEMU an empty password. QEMU needs none, because only the daemon can connect to it.
-Everything after the handshake is passed on unchanged.
+In this handshake, the client names a channel, receives the server's public key, and sends its password
+encrypted with that key (see "Spice Protocol", link messages, at spice-space.org).
+
+The daemon checks the password in place of QEMU. To be able to decrypt the password, the daemon replaces the
+public key in QEMU's reply with its own key. If the password is correct, the daemon sends QEMU an empty
+password. QEMU requires no password, because only the daemon can connect to it. Everything after the handshake
+is relayed unchanged.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ MAGIC = b"REDQ"
 MAJOR, MINOR = 2, 2
 MAX_MESSAGE_BYTES = 4096
 KEY_BITS = 1024
-"""The RSA key size that the SPICE protocol requires. TLS protects the connection in addition."""
+"""The RSA key size that the SPICE protocol requires. The connection is also protected by TLS."""
 KEY_BYTES = 162
 CIPHER_BYTES = KEY_BITS // 8
 AUTH_SELECTION, AUTH_SPICE = 0, 1
@@ -70,9 +72,10 @@ def new_password() -> str:
 async def link(
     client: ByteStream, to_client: Send, server: ByteStream, to_server: Send, password: str
 ) -> Channel:
-    """Carry out the handshake between a client and QEMU. Returns the channel.
+    """Carry out the handshake between a client and QEMU. Returns the channel that the client has opened.
 
-    Raises ``BadClient`` for a wrong password or another protocol, and ``KvorumError`` if QEMU refuses.
+    Raises ``BadClient`` if the client sends a wrong password or does not speak SPICE. Raises ``KvorumError``
+    if QEMU refuses the channel.
     """
     asked = await _message(client, "the client")
     if asked is None:
@@ -109,7 +112,7 @@ async def link(
 
 
 async def _message(stream: ByteStream, who: str) -> bytes | None:
-    """Returns one link message with its header. ``None`` if the other side does not speak SPICE 2."""
+    """Returns the next handshake message with its header, or ``None`` if the peer doesn't speak SPICE 2."""
     head = await stream.exactly(_HEADER.size)
     magic, major, _, size = _HEADER.unpack(head)
     if magic != MAGIC or major != MAJOR:
@@ -131,7 +134,7 @@ def _channel(message: bytes) -> Channel:
 
 
 def _capabilities(body: bytes, count: int, offset: int) -> int:
-    """Returns the first word of a link message's common capabilities; 0 if there is none."""
+    """Returns the first 32 bits of the "common capabilities" in a handshake message; 0 if it has none."""
     first = body[offset : offset + _WORD.size] if count else b""
     return int(_WORD.unpack(first)[0]) if len(first) == _WORD.size else 0
 

@@ -1,8 +1,9 @@
-"""Splits the data of a SPICE channel into messages. Pure.
+"""Splits the data of a SPICE channel into messages, so that each can be sent separately. Pure.
 
-spice-gtk (seen with 0.42) reads one message whenever its socket has data, and ignores what TLS has already
-buffered. So if one TLS record has two messages, the second waits until more data arrives. SPICE servers write
-each message separately, so a proxy must do the same.
+The client library spice-gtk (seen with 0.42) reads only one message each time its socket has data. It does
+not check whether TLS has buffered another message. So if one TLS record contains two messages, the second is
+not processed until more data arrives. SPICE servers write each message separately, and a proxy must do the
+same.
 """
 
 from __future__ import annotations
@@ -17,8 +18,8 @@ class Messages:
     """Finds message boundaries in a SPICE stream. ``mini`` selects short headers instead of long ones."""
 
     def __init__(self, *, mini: bool) -> None:
-        # The size comes after the type. The long header begins with a serial number and ends with a
-        # sub-list's offset.
+        # The short header contains the message's type and size. The long header contains a serial number,
+        # the type, the size, and the offset of a list of sub-messages.
         self._length, self._size_at = (6, 2) if mini else (18, 10)
         self._header = b""
         self._left = 0

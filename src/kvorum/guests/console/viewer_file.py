@@ -26,7 +26,7 @@ SpiceConfig = TypedDict(
 """The settings in a virt-viewer connection file. The API returns the same keys as JSON."""
 
 _SHORT = {"2.5.4.6": "C", "2.5.4.8": "ST", "2.5.4.7": "L", "2.5.4.10": "O", "2.5.4.11": "OU", "2.5.4.3": "CN"}
-"""Maps the OID of each attribute in a certificate's subject (X.520) to OpenSSL's short name for it."""
+"""OpenSSL's short names for the attributes of a certificate's subject, by OID (X.520)."""
 
 
 def spice_config(
@@ -59,8 +59,8 @@ def spice_config(
 def subject(certificate: str) -> str:
     """Returns the subject of a PEM certificate in the form ``O=…,CN=…``.
 
-    The attributes keep the order that they have in the certificate, because SPICE clients also compare the
-    order. Commas and backslashes in values are escaped with a backslash.
+    The attributes are in the same order as in the certificate, because the order matters when a SPICE client
+    compares subjects. Commas and backslashes in values are escaped with a backslash.
     """
     from cryptography import x509  # lazy: pveproxy imports this module but reads no certificates
 

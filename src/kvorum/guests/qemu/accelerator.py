@@ -1,9 +1,11 @@
-"""Finds out whether KVM works on this node by running a tiny guest.
+"""Finds out whether KVM works on this node by running a tiny test guest.
 
-The presence of /dev/kvm is not enough: on some (nested) machines it opens, but guests never get past 16-bit
-code. The tiny guest is a firmware of 64 KiB. It goes from the reset vector through protected mode into 64-bit
-mode. In that mode it computes a value with a 64-bit shift, and writes the value to QEMU's isa-debug-exit
-port. The result is kept until the next boot, or until QEMU changes.
+It is not enough to check for /dev/kvm. On some machines, such as nested VMs, the device can be opened, but
+guests never get past 16-bit code.
+
+The test guest consists only of a 64 KiB firmware. The firmware switches from real mode through protected mode
+to 64-bit mode, computes a value with a 64-bit shift, and writes the value to QEMU's isa-debug-exit port. The
+result of the test is cached until the host reboots or the QEMU binary changes.
 """
 
 from __future__ import annotations
@@ -39,7 +41,11 @@ class _Cached(msgspec.Struct, frozen=True):
 
 
 async def find(binary: str, cache: Path) -> Accelerator:
-    """Returns ``kvm`` if the probe succeeds, else ``tcg`` with the reason. Probes once per boot and QEMU."""
+    """Returns the accelerator to use: ``kvm`` if KVM works, else ``tcg`` with the reason.
+
+    The result is stored in the file ``cache``. KVM is tested again only after the host has rebooted or the
+    QEMU binary has changed.
+    """
     boot, version = await asyncio.to_thread(_boot_and_binary, binary)
     try:
         known = msgspec.json.decode(await asyncio.to_thread(cache.read_bytes), type=_Cached)
@@ -54,7 +60,10 @@ async def find(binary: str, cache: Path) -> Accelerator:
 
 
 async def probe(binary: str, accelerator: str = "kvm", deadline_s: float = DEADLINE_S) -> Accelerator:
-    """Run the tiny guest with an accelerator. Tests use ``tcg``."""
+    """Test an accelerator by running a tiny guest with it. If it fails, returns ``tcg`` with the reason.
+
+    The test suite passes ``tcg`` as the accelerator.
+    """
     if accelerator == "kvm" and not os.access("/dev/kvm", os.R_OK | os.W_OK):
         return Accelerator("tcg", "this node has no /dev/kvm, or QEMU may not open it")
     with tempfile.NamedTemporaryFile(prefix="kvorum-probe-") as file:
@@ -88,7 +97,11 @@ async def probe(binary: str, accelerator: str = "kvm", deadline_s: float = DEADL
 
 
 def firmware() -> bytes:
-    """Returns the firmware of the probe. Addresses are relative to 0xF0000 (Intel SDM vol. 3, 10.8.5)."""
+    """Returns the firmware image of the guest that tests KVM.
+
+    Addresses in the image are relative to 0xF0000. For the switch to 64-bit mode, see Intel SDM vol. 3,
+    10.8.5.
+    """
     code16_at, gdt_at, gdtr_at, code32_at, code64_at = 0x0, 0x40, 0x60, 0x80, 0x100
     gdt = struct.pack("<4Q", 0, 0x00CF9A000000FFFF, 0x00CF92000000FFFF, 0x00AF9A000000FFFF)
     code16 = b"".join((
@@ -130,7 +143,10 @@ def this_boot() -> str:
 
 
 def _boot_and_binary(binary: str) -> tuple[str, str]:
-    """Returns the ids of this boot and of the QEMU binary. A cached result is valid while both match."""
+    """Returns the host's boot id and a fingerprint of the QEMU binary (path, size and modification time).
+
+    The cached result of the KVM test is valid as long as both stay the same.
+    """
     boot = this_boot()
     found = shutil.which(binary)  # skips directories that this user can't read
     if found is None:

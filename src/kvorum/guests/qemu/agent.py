@@ -1,8 +1,9 @@
 """Sends commands to a guest's agent (qemu-guest-agent), one at a time and with deadlines.
 
-Every error is a ``GuestError``: no agent answers (``AgentAbsent``), it refuses, or it is too slow. The guest
-is not trusted, so its answers are limited in size and time. A late answer to an earlier command is skipped
-with guest-sync-delimited (see the protocol of QEMU's guest agent).
+A command raises ``AgentAbsent`` (a ``GuestError``) if no agent answers, and a plain ``GuestError`` if the
+agent refuses or is too slow. The guest is not trusted, so the size of an answer and the wait for it are
+limited. Each command is preceded by ``guest-sync-delimited``, which lets us skip late answers to earlier
+commands (see the protocol of QEMU's guest agent).
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from kvorum.guests.errors import AgentAbsent, GuestError
 SYNC_S = 3.0
 DEADLINE_S = 10.0
 REFUSAL_S = 5.0
-"""How long to wait for a refusal of a command that sends no answer on success."""
+"""How long to wait for an error after a command such as ``guest-shutdown``, which is silent on success."""
 _ANSWER_BYTES = 32 << 20
 _DELIMITER = b"\xff"
 
@@ -48,10 +49,10 @@ class AgentChannel:
         *,
         deadline_s: float = REFUSAL_S,
     ) -> None:
-        """Run a command that sends an answer only if it is refused.
+        """Run a command such as ``guest-shutdown``, which the agent answers only if it fails.
 
-        Returns when QEMU has ended, or when the deadline has passed without a refusal. Raises ``GuestError``
-        if no agent answers or if it refuses.
+        The command counts as successful when QEMU exits, or when the deadline passes without an error. Raises
+        ``GuestError`` if the agent is not running or refuses the command.
         """
         await self._session(command, arguments, deadline_s, answers=False)
 

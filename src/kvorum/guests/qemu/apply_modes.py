@@ -16,7 +16,7 @@ FREE = frozenset({
     "migrate_downtime", "migrate_speed", "boot", "bootdisk", "template", "vmstatestorage",
     "ciuser", "cipassword", "citype", "ciupgrade", "cicustom", "nameserver", "searchdomain", "sshkeys",
 })  # fmt: skip
-"""Settings that QEMU does not use, so they can change at any time."""
+"""Settings that can be changed at any time, because the running QEMU does not have to be updated."""
 _FREE_DISK = frozenset({"size", "backup", "replicate", "shared"})
 _FREE_NIC = frozenset({"link_down", "firewall"})
 
@@ -92,5 +92,8 @@ def _usb_way(now: GuestConfig, old: Usb | None, new: Usb | None) -> ApplyMode:
 
 
 def fixed(nic: Nic) -> tuple[object, ...]:
-    """Returns the properties of a card that can only be changed by unplugging it and plugging a new one."""
+    """Returns the network card's properties that can't be changed while it is plugged in.
+
+    To change one of them, the card must be unplugged and replaced.
+    """
     return nic.model, nic.mac, nic.bridge, {k: v for k, v in nic.options.items() if k not in _FREE_NIC}

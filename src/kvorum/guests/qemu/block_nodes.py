@@ -1,8 +1,11 @@
-"""Finds the block node that a disk's device uses. Moving the disk of a running guest changes the node.
+"""Finds out which QEMU block node a disk currently uses.
 
-QEMU can't rename a node. So each move alternates between two node names, ``drive-KEY`` (used after a start)
-and ``drive-KEY-moved``. ``query-block`` tells which name is in use. That command identifies a device by its
-id or, for virtio, by the path of its back end.
+After a start, a disk uses the node ``drive-KEY``, such as ``drive-scsi0``. Moving the disk of a running guest
+switches the disk to a new node, and QEMU can't rename nodes. So with each move, the name alternates between
+``drive-KEY`` and ``drive-KEY-moved``.
+
+``query-block`` reports which node is in use. Its answer identifies a virtio disk by the QOM path of its back
+end, and any other disk by its device id.
 """
 
 from __future__ import annotations
@@ -27,28 +30,31 @@ async def present(monitor: Monitor) -> Mapping[str, Mapping[str, Any]]:
 
 
 async def current(monitor: Monitor, key: str) -> str:
-    """Returns the node that a disk's device uses now. Raises ``GuestError`` if QEMU has no such disk."""
+    """Returns the name of a disk's current block node. Raises ``GuestError`` if QEMU has no such disk."""
     return str((await _inserted(monitor, key))["node-name"])
 
 
 async def inserted(monitor: Monitor, keys: Collection[str]) -> dict[str, Mapping[str, Any]]:
-    """Returns the ``inserted`` entry of ``query-block`` for each disk. Raises like ``current``."""
+    """Returns the ``inserted`` entry of ``query-block`` for each disk in ``keys``.
+
+    Raises ``GuestError`` if QEMU lacks one of the disks.
+    """
     devices = await monitor.execute("query-block")
     return {key: _inserted_in(devices, key) for key in keys}
 
 
 async def size(monitor: Monitor, key: str) -> int:
-    """Returns the size of a disk as the guest sees it. A copy needs the same size.
+    """Returns the size of a disk as the guest sees it, in bytes. A copy of the disk must have this size.
 
-    Raises like ``current``.
+    Raises ``GuestError`` if QEMU has no such disk.
     """
     return int((await _inserted(monitor, key))["image"]["virtual-size"])
 
 
 async def release(monitor: Monitor, name: str, node: Mapping[str, object]) -> None:
-    """Remove the fixed size of a raw block node, because QEMU can't grow such a node.
+    """Remove the ``size`` option from a raw block node, so that the node is as large as its file.
 
-    ``node`` contains the options with which the node was opened. Afterwards the node is as large as its file.
+    QEMU can't grow a node that has this option. ``node`` contains the options with which the node was opened.
     """
     whole = {key: value for key, value in node.items() if key not in ("size", "backing")}
     below = name.replace("drive-", "file-", 1)
@@ -56,7 +62,10 @@ async def release(monitor: Monitor, name: str, node: Mapping[str, object]) -> No
 
 
 async def current_file(monitor: Monitor, key: str) -> str:
-    """Returns the path of the file that a disk uses now, even during a block job. Raises like ``current``."""
+    """Returns the path of the file that a disk currently uses. This also works during a block job.
+
+    Raises ``GuestError`` if QEMU has no such disk.
+    """
     return str((await _inserted(monitor, key))["file"])
 
 
@@ -67,7 +76,7 @@ async def _inserted(monitor: Monitor, key: str) -> Mapping[str, Any]:
 def _inserted_in(devices: Iterable[Mapping[str, Any]], key: str) -> Mapping[str, Any]:
     for device in devices:
         qdev, inserted = str(device.get("qdev", "")), device.get("inserted")
-        # The firmware's variables have no device with an id. QEMU calls it /machine/system.flash1.
+        # efidisk0 is matched by its node name, because its device (/machine/system.flash1) has no id.
         if inserted and (qdev == key or f"/{key}/" in qdev or inserted["node-name"] in names(key)):
             return dict(inserted)
     raise GuestError(f"QEMU has no disk '{key}' yet: the disk is added at the next start of the VM")

@@ -15,9 +15,10 @@ _DEADLINE_S = 20.0
 
 
 async def find_facts(run: Path, binary: str = BINARY) -> NodeFacts:
-    """Query QEMU's features at daemon start. The KVM probe's result is cached in the directory ``run``.
+    """Returns the features of this node's QEMU. The daemon calls this when it starts.
 
-    Raises ``StartFailed`` if QEMU is not installed or does not answer.
+    The result of the KVM test is cached in the directory ``run``. Raises ``StartFailed`` if QEMU is not
+    installed or does not answer.
     """
     found, asked = await asyncio.gather(accelerator.find(binary, run / "accelerator.json"), _ask(binary))
     version, machines, types, has_spice = asked
@@ -25,9 +26,10 @@ async def find_facts(run: Path, binary: str = BINARY) -> NodeFacts:
 
 
 async def _ask(binary: str) -> tuple[str, dict[str, str], frozenset[str], bool]:
-    """Ask QEMU by QMP over its standard input and output.
+    """Start a QEMU without a guest, and query its features by QMP over standard input and output.
 
-    Returns its version, the versioned types behind ``pc`` and ``q35``, all types, and whether it has SPICE.
+    Returns four values: QEMU's version, the machine types that ``pc`` and ``q35`` stand for, all supported
+    machine types, and whether SPICE is available.
     """
     commands: dict[str, dict[str, str]] = {
         "qmp_capabilities": {},

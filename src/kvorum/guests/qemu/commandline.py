@@ -1,9 +1,10 @@
 """Builds QEMU's command line from a guest's configuration. Pure; the tests compare it with golden files.
 
 The daemon opens sockets and taps and passes their descriptors, so QEMU needs no permission to create them.
-Every device has a fixed name and PCI address, because a migration's target must build exactly the same
-machine. The addresses are those of Proxmox VE, so a network card keeps its name in guests that are moved from
-Proxmox VE.
+
+Every device has a fixed name and PCI address, because the target node of a migration must build exactly the
+same machine. The addresses are the same as in Proxmox VE. So when a guest is moved here from Proxmox VE, its
+network interfaces keep their names.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from kvorum.guests.qemu.peripherals import iommu, peripherals
 
 SANDBOX = "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny"
 CONSOLES = "none,share=force-shared"
-"""A VNC server without a listening port. Clients' connections are passed to QEMU by QMP."""
+"""The value of ``-vnc``: a server without a listening port. Connections are passed to QEMU over QMP."""
 MONITORS = ("qmp", "mon")
 """The two QMP sockets of a guest: one for pvedaemon, and one for ``qm monitor`` and for emergencies."""
 AGENT = "qga"
@@ -47,7 +48,7 @@ _NO_DISK_OPTIONS = {
 
 @dataclass(frozen=True, slots=True)
 class NodeFacts:
-    """What this node's QEMU supports. The command line depends on it."""
+    """The features of this node's QEMU that affect a guest's command line."""
 
     binary: str
     version: str
@@ -66,13 +67,16 @@ class NodeFacts:
 
 @dataclass(frozen=True, slots=True)
 class Wiring:
-    """What the daemon has opened for one start of a guest: listening sockets by name, taps and disks."""
+    """The sockets, taps, disks and other resources that the daemon has prepared for one start of a guest."""
 
     sockets: Mapping[str, int]
     drives: Mapping[str, Drive] = field(default_factory=dict)
     links: Mapping[str, Link] = field(default_factory=dict)
     tpm_fd: int | None = None
-    """QEMU's end of the connection to the guest's swtpm. ``None`` if QEMU only serves the guest's volumes."""
+    """QEMU's end of the connection to the guest's TPM emulator (swtpm).
+
+    ``None`` if the guest has no TPM, or if QEMU is started only to receive the disks in an offline migration.
+    """
     usb_fds: Mapping[str, int] = field(default_factory=dict)
     """The descriptors of the host's USB devices, by setting (such as ``usb0``)."""
     drive_fds: Mapping[str, int] = field(default_factory=dict)
@@ -94,11 +98,12 @@ _MACHINE_VERSION = re.compile(r"pc-(?:i440fx|q35)-[\w.+]+")
 
 
 def machine_type(config: GuestConfig, facts: NodeFacts, running: str = "") -> str:
-    """Returns the versioned machine type: ``running`` if given, else the configured type.
+    """Returns the guest's machine type with its version, such as ``pc-q35-10.0``.
 
+    ``running`` is the type of a guest that is being migrated or resumed, and overrides the configured type.
     ``pc`` and ``q35`` stand for the newest version of their family.
 
-    Raises ``GuestConfigError`` if QEMU does not support the type.
+    Raises ``GuestConfigError`` if the configured type is used and QEMU does not support it.
     """
     wanted = running or config.machine.type
     found = facts.machines.get(wanted, wanted)
@@ -124,9 +129,11 @@ def command_line(
 ) -> list[str]:
     """Returns QEMU's arguments. QEMU starts with the guest paused (``-S``).
 
-    For a running guest that arrives from another node, ``machine`` and ``pinned`` are its machine type and
-    its accelerator. For a guest whose memory was saved, ``cpu`` is its former value of ``-cpu``. Raises
-    ``GuestConfigError`` for a setting that this version does not support.
+    A guest that is migrated or resumed from saved memory must keep its virtual hardware. So three parameters
+    can override the configuration: ``machine`` is the machine type, ``pinned`` is the accelerator, and
+    ``cpu`` is the value of ``-cpu``.
+
+    Raises ``GuestConfigError`` for a setting that this version of Kvorum does not support.
     """
     _refuse_unsupported(config)
     kind = pinned or accelerator(config, facts)
@@ -187,7 +194,7 @@ def _socket(wiring: Wiring, name: str) -> list[str]:
 
 
 def _variables(config: GuestConfig, wiring: Wiring) -> dict[str, object] | None:
-    """Returns the block node of the UEFI firmware's variables."""
+    """Returns the definition of the block node for the UEFI variables, or ``None`` without ``efidisk0``."""
     disk, drive = config.disks.get("efidisk0"), wiring.drives.get("efidisk0")
     if disk is None or drive is None:
         return None

@@ -47,7 +47,7 @@ def cpu_argument(config: GuestConfig, accelerator: str) -> str:
 
 
 def _widths(cpu: Cpu) -> tuple[str, ...]:
-    """Returns the properties for the width of addresses and for the CPUID level."""
+    """Returns the ``-cpu`` properties for the number of physical address bits and for the CPUID level."""
     found = []
     if bits := cpu.options.get("phys-bits"):
         found.append("host-phys-bits=on" if bits == "host" else f"phys-bits={bits}")

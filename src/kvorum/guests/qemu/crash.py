@@ -5,14 +5,14 @@ from __future__ import annotations
 import signal
 
 OUTPUT_CHARACTERS = 400
-"""How much of QEMU's last output the message contains. The guest's log has all of it."""
+"""How many characters of QEMU's last output a crash message quotes. The guest's log has the rest."""
 
 
 def sentence(vmid: int, pid: int, status: int | None, output: str) -> str:
-    """Returns one line with the guest, how its QEMU ended, and QEMU's last output.
+    """Returns a one-line crash message that names the guest, says how QEMU ended, and quotes its output.
 
     ``status`` is like ``Popen.returncode``: an exit status, or a signal as a negative number. It is ``None``
-    if an earlier daemon started QEMU, because the exit status is then unknown.
+    if the daemon was restarted after it started QEMU, because the exit status is then unknown.
     """
     words = " / ".join(line.strip() for line in output.splitlines() if line.strip())
     said = f"its last output: {words[-OUTPUT_CHARACTERS:]}" if words else "it printed nothing"

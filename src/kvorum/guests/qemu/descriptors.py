@@ -1,9 +1,10 @@
-"""Passes QEMU the drive files that its guest does not own: CDs, other guests' volumes, and host paths.
+"""Gives QEMU access to files that the guest does not own: CD images, other guests' volumes, and host paths.
 
 QEMU runs with the guest's own uid, which may not have access to these files. Their owner and mode must not
-change. So the daemon opens them, and QEMU gets each file as an fd set with a fixed number (``-add-fd``). If
-the drive is read-only, the file is opened only for reading. The guest's own volumes are chowned to its uid
-instead (``HostResources.own_volume``).
+change. So the daemon opens each file, and passes the descriptor to QEMU in an fd set with a fixed number
+(``-add-fd``). If the drive is read-only, the file is opened only for reading.
+
+The guest's own volumes don't need this, because they are chowned to its uid (``HostResources.own_volume``).
 """
 
 from __future__ import annotations
@@ -25,10 +26,10 @@ _DENIED = re.compile(r"'(/[^']+)': Permission denied")
 
 
 def open_all(vmid: int, disks: Mapping[str, Disk], drives: Mapping[str, Drive]) -> dict[str, int]:
-    """Open the file of each drive that is passed to QEMU. Returns the descriptors by key. Blocks.
+    """Open the drive files that QEMU gets as descriptors. Returns the descriptors by drive key. Blocks.
 
-    The caller closes the descriptors. If a file can't be opened, raises a ``GuestError`` that names the file
-    and, for a permission problem, the mode that is in the way and how to fix it.
+    The caller closes the descriptors. Raises ``GuestError`` if a file can't be opened. The error names the
+    file. If permission was denied, the error also shows the file mode at fault and how to fix it.
     """
     opened: dict[str, int] = {}
     try:
@@ -45,7 +46,7 @@ def open_one(vmid: int, key: str, disk: Disk, drive: Drive) -> int:
     """Open the file of one drive, like ``open_all``."""
     access = os.O_RDONLY if is_read_only(disk) else os.O_RDWR
     if past_the_cache(disk, drive):
-        access |= os.O_DIRECT  # QEMU refuses a descriptor without this flag if the block node has it
+        access |= os.O_DIRECT  # QEMU requires the descriptor's flags to match the block node's cache mode
     try:
         return os.open(drive.path, access | os.O_CLOEXEC)
     except OSError as error:
@@ -68,7 +69,10 @@ def arguments(opened: Mapping[str, int]) -> Iterator[str]:
 
 
 async def add_node(monitor: Monitor, vmid: int, key: str, disk: Disk, drive: Drive) -> None:
-    """Have a running QEMU open a drive's file. Raises ``GuestError``; then nothing is left in QEMU."""
+    """Add a drive's block node to a running QEMU.
+
+    Raises ``GuestError`` on failure, and leaves neither a node nor a descriptor behind in QEMU.
+    """
     if drive.handed:
         descriptor = await asyncio.to_thread(open_one, vmid, key, disk, drive)
         try:
@@ -91,7 +95,10 @@ async def take_back(monitor: Monitor, key: str) -> None:
 
 
 def with_obstacle(said: str, who: Identity | None) -> str:
-    """If QEMU's message says "Permission denied", append the cause and the remedy (see ``obstacle``)."""
+    """Returns QEMU's error message, with the cause and the remedy appended if it says "Permission denied".
+
+    See ``obstacle`` for the appended text.
+    """
     match = _DENIED.search(said)
     why = obstacle(Path(match[1]), who.uid) if match and who else ""
     return f"{said}; {why}" if why else said
@@ -100,8 +107,9 @@ def with_obstacle(said: str, who: Identity | None) -> str:
 def obstacle(path: Path, uid: int) -> str:
     """Returns a message that explains why ``uid`` can't read ``path``, with the ``chmod`` that fixes it.
 
-    The message names the first component of the path that denies access. It is empty if the modes allow the
-    access. Ignores groups and access control lists.
+    Each component of the path is checked, starting at the root, and the message names the first one that
+    denies access. If all components allow access, the message is empty. Groups and access control lists are
+    ignored.
     """
     for each in (*reversed(path.parents), path):
         try:

@@ -34,22 +34,25 @@ _FAMILIES = (*BUSES, "efidisk", "tpmstate", "unused")
 
 @dataclass(frozen=True, slots=True)
 class Drive:
-    """The file or device with a disk's data on this node."""
+    """The file or block device that holds a disk's data on this node."""
 
     path: str
     format: str
     direct_io: bool = True
     """Whether the file supports O_DIRECT."""
     backing: Drive | None = None
-    """The base of a linked clone. It is passed to QEMU, so that QEMU never trusts an image header's path."""
+    """The base image, if the disk is a linked clone.
+
+    QEMU is told the base explicitly, so that it never trusts the path in the image's header.
+    """
     handed: bool = False
     """Whether the daemon opens the file and passes the descriptor to QEMU (``descriptors.py``)."""
     size_bytes: int = 0
-    """The size to which QEMU limits a raw volume for the guest; 0 if the guest sees the whole volume."""
+    """The size to which QEMU limits a raw volume; 0 if the guest sees the whole volume."""
 
 
 def arguments(config: GuestConfig, drives: Mapping[str, Drive]) -> list[str]:
-    """Returns QEMU's arguments for the disks, their threads and their controllers."""
+    """Returns QEMU's arguments for the disks, their I/O threads and their controllers."""
     line: list[str] = []
     boot = {name: index for index, name in enumerate(config.boot_devices)}
     disks = config.bus_disks
@@ -121,7 +124,10 @@ def blockdev(key: str, disk: Disk, drive: Drive) -> dict[str, object]:
 
 
 def _base(drive: Drive) -> dict[str, object]:
-    """Returns the read-only node of a clone's base. It uses the host's cache, because clones share it."""
+    """Returns the definition of the read-only block node for a linked clone's base image.
+
+    The node uses the host's page cache, because several clones read the same base.
+    """
     file = {"driver": protocol_of(drive.path), "filename": drive.path, "read-only": True}
     return {"driver": drive.format, "file": file, "read-only": True}
 
@@ -129,8 +135,9 @@ def _base(drive: Drive) -> dict[str, object]:
 def queues(config: GuestConfig) -> int | None:
     """Returns the number of queues for virtio disks, or ``None`` for QEMU's default.
 
-    The default is the number of CPUs at the start, which would differ on a migration's target after CPUs were
-    hot-plugged. So a guest with CPU hot-plug gets one queue for each possible CPU.
+    By default, QEMU creates one queue for each CPU that the guest has at its start. If CPUs were hot-plugged
+    later, the target of a migration would create a different number of queues than the source. So a guest
+    with CPU hot-plug gets one queue for each possible CPU.
     """
     return config.cores * config.sockets if "cpu" in config.hotplug else None
 

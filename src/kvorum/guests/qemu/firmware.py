@@ -1,7 +1,8 @@
 """Builds QEMU's arguments for the firmware and the board: SeaBIOS or OVMF, SMBIOS, clock and keyboard.
 
-OVMF comes from Debian. Its code is read-only, and its variables are in a volume of the guest (``efidisk0``).
-With Secure Boot, System Management Mode protects the variables. Only q35 has this mode.
+OVMF, the UEFI firmware, comes from Debian. Its code is read-only, and its variables are in a volume of the
+guest (``efidisk0``). With Secure Boot, System Management Mode protects the variables. Only the machine type
+q35 has this mode.
 """
 
 from __future__ import annotations
@@ -17,12 +18,12 @@ from kvorum.guests.errors import GuestConfigError
 OVMF = Path("/usr/share/OVMF")
 """The directory of Debian's package ovmf."""
 WITHOUT_VARIABLES = "/usr/share/ovmf/OVMF.fd"
-"""One file with code and variables, for a guest without ``efidisk0``."""
+"""The OVMF image for guests without ``efidisk0``. It has code and variables in one file."""
 VARIABLES_BYTES = 540_672
 """The size of the UEFI variable store.
 
-QEMU maps the whole block node directly below the firmware's code, so a larger node would start at the wrong
-address.
+The store's block node must have exactly this size. QEMU maps the whole node into memory directly below the
+firmware's code, so a larger node would start at the wrong address.
 """
 
 
@@ -49,7 +50,10 @@ class Uefi:
 
     @classmethod
     def present(cls, config: GuestConfig, disk: Disk) -> Uefi:
-        """Like ``of``, but for an existing ``efidisk0``: errors explain how to replace an outdated disk."""
+        """Returns the OVMF variant for an existing ``efidisk0``. Raises ``GuestConfigError`` like ``of``.
+
+        If the disk has the outdated ``efitype=2m``, the error explains how to replace the disk.
+        """
         if disk.options.get("efitype", "2m") == "4m" or disk.volume is None:
             return cls.of(disk)
         keys = ",pre-enrolled-keys=1" if disk.flag("pre-enrolled-keys") else ""
@@ -84,15 +88,16 @@ def check_installed(config: GuestConfig) -> None:
 
 
 def seen_bytes(key: str, size_bytes: int) -> int:
-    """Returns how much of a volume the guest sees.
+    """Returns how many bytes of a volume the guest sees. This is the whole volume, except for ``efidisk0``.
 
-    Some storages round up the size of volumes, but the firmware's variables need an exact size.
+    The UEFI variable store in ``efidisk0`` needs an exact size, but some storages round up the size of
+    volumes.
     """
     return min(size_bytes, VARIABLES_BYTES) if key == "efidisk0" else size_bytes
 
 
 def board(config: GuestConfig, kind: str) -> str:
-    """Returns the options of ``-machine`` after the type."""
+    """Returns the options that follow the machine type in the value of ``-machine``."""
     text = "" if config.flag("acpi", True) else ",acpi=off"
     if not config.flag("allow-ksm", True):
         text += ",mem-merge=off"

@@ -1,6 +1,7 @@
-"""Represents a running guest: its QEMU process and the QMP connection. The module ``starter`` creates it.
+"""Defines ``RunningGuest``, which holds a guest's QEMU process and its QMP connection.
 
-A guest is running as long as its process exists, even if QEMU does not answer (``RunningGuest.answers``).
+The module ``starter`` creates the instances. A guest counts as running as long as its process exists, even if
+QEMU does not answer (see ``RunningGuest.answers``).
 """
 
 from __future__ import annotations
@@ -31,7 +32,11 @@ _STATUS_EVENTS = {
 
 
 class RunningGuest:
-    """One guest's QEMU. ``status`` follows QEMU's events: running, paused, io-error, inmigrate, …"""
+    """The running QEMU of one guest.
+
+    ``status`` is QEMU's run state, such as ``running``, ``paused``, ``io-error`` or ``inmigrate``. QEMU's
+    events keep it up to date.
+    """
 
     def __init__(
         self,
@@ -51,7 +56,7 @@ class RunningGuest:
         """The guest's swtpm, which ends together with QEMU."""
         self.status = "prelaunch"
         self.end_reason = ""
-        """The reason for a requested stop or for the guest's own shutdown. Stays empty if QEMU crashes."""
+        """Why the guest was stopped or has shut itself down. Stays empty if QEMU crashes."""
         self.trouble = ""
         """The cause and remedy if QEMU has paused the guest after an I/O error; otherwise empty."""
         self.answers = asyncio.Event()
@@ -111,7 +116,7 @@ class RunningGuest:
         self.status = "paused"
 
     async def set_cable(self, key: str, nic: Nic) -> None:
-        """Connect or disconnect a card's link, according to its setting."""
+        """Connect or disconnect a network card's virtual cable, according to its option ``link_down``."""
         await self.monitor.execute("set_link", {"name": key, "up": not nic.link_down})
 
     async def limit(self, key: str, disk: Disk) -> None:
@@ -145,14 +150,15 @@ class RunningGuest:
         while tasks:
             for task in tasks:
                 task.cancel()
-            _, tasks = await asyncio.wait(tasks, timeout=0.1)  # a library may lose a cancellation
+            # A library may swallow a cancellation, so the loop cancels the remaining tasks again.
+            _, tasks = await asyncio.wait(tasks, timeout=0.1)
         await self.monitor.close()
         for process in (self.process, self.tpm):
             if process is not None:
                 process.detach()
 
     async def end_helpers(self) -> None:
-        """After QEMU has exited, wait up to 3 s for the guest's swtpm to exit too, then kill it."""
+        """Wait up to 3 s for the guest's swtpm to exit, and kill it if it doesn't. Call after QEMU's exit."""
         if self.tpm is not None and not await self.tpm.wait(3.0):
             await self.tpm.kill()
 
@@ -165,7 +171,7 @@ class RunningGuest:
                         case "SHUTDOWN":
                             self.end_reason = self.end_reason or str(event.data.get("reason", "shutdown"))
                         case "BLOCK_IO_ERROR":
-                            if event.data["action"] == "stop" and not self.trouble:  # STOP follows
+                            if event.data["action"] == "stop" and not self.trouble:  # a STOP event follows
                                 self._stands_still(io_errors.told(self.config, event.data))
                         case "STOP" if self.trouble:
                             self.status = "io-error"

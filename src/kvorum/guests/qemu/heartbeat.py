@@ -3,8 +3,8 @@
     guest.answers.is_set()       false: QEMU runs, but does not answer
     await guest.answers.wait()   wait until it answers
 
-Only one query is pending at a time, and it has no deadline. So when a hung QEMU recovers, its answer to that
-query reports the recovery at once.
+Only one status query is pending at a time, and it has no deadline. When a hung QEMU recovers, it answers the
+pending query, so the daemon notices the recovery at once.
 """
 
 from __future__ import annotations
@@ -21,9 +21,15 @@ if TYPE_CHECKING:
 
 ASK_EVERY_S = 15.0
 SILENT_AFTER_S = 10.0
-"""How long QEMU may take to answer before it counts as silent. A snapshot can block it for some seconds."""
+"""How long QEMU may take to answer before it counts as unresponsive.
+
+Even a healthy QEMU can be blocked for some seconds by a snapshot.
+"""
 LOST_PAUSE_S = 5.0
-"""How long to wait before reconnecting. QEMU may just be exiting, since it closes its sockets first."""
+"""How long to wait before reconnecting after the QMP connection is lost.
+
+QEMU closes its sockets before it exits, so a lost connection may just mean that QEMU is about to exit.
+"""
 _PATIENCE_S = 1e8
 
 

@@ -1,8 +1,11 @@
 """Provides what a guest's QEMU needs from the host: a uid, network connections, and a systemd scope.
 
-``SystemHostResources`` is for installed nodes. Each guest has its own uid, a systemd scope ``VMID.scope`` in
-``qemu.slice``, and taps in bridges. ``PlainHostResources`` is for ``kvorum serve`` and tests. With that
-class, QEMU runs as the caller's user, without systemd, and uses its own NAT instead of bridges.
+There are two implementations:
+
+- ``SystemHostResources`` is for installed nodes. Each guest has its own uid, a systemd scope ``VMID.scope``
+  in ``qemu.slice``, and tap devices that are attached to bridges.
+- ``PlainHostResources`` is for ``kvorum serve`` and tests. QEMU runs as the same user as the daemon, without
+  systemd, and uses its built-in NAT instead of bridges.
 """
 
 from __future__ import annotations
@@ -28,9 +31,13 @@ if TYPE_CHECKING:
     from dbus_fast import Variant
 
 HOST_UNIT = "pve-guests.service"
-"""The systemd unit that stops the guests at host shutdown. Units ordered before it are stopped after it."""
+"""The systemd unit that shuts down the guests when the host shuts down.
+
+Each guest's scope has ``Before=`` on this unit. systemd stops units in reverse order, so it stops the scopes
+only after this unit has shut down the guests.
+"""
 UID_BASE = 0x7000_0000
-"""The first uid of guests. It is in an unassigned range, see systemd.io/UIDS-GIDS."""
+"""The start of the uid range for guests. systemd lists this range as unused (systemd.io/UIDS-GIDS)."""
 UID_COUNT = 0x7FFE_0000 - UID_BASE
 PROGRAM = "qemu-system"
 """The prefix of the process name of every QEMU binary."""
@@ -43,17 +50,20 @@ BEHIND_WEIGHT = 10
 
 
 def guest_uid(vmid: int) -> int:
-    """Returns the uid (and gid) of a guest's QEMU. All nodes use the same one, because disks may be shared.
+    """Returns the uid (and gid) of a guest's QEMU.
 
-    Two guests have the same uid only if their ids differ by a multiple of 268,304,384.
+    A guest has the same uid on all nodes, because its disks may be on shared storage. Two guests have the
+    same uid only if their VM ids differ by a multiple of 268,304,384.
     """
     return UID_BASE + vmid % UID_COUNT
 
 
 def _vmid_of(uid: int, groups: str) -> int:
-    """Returns a QEMU's VM id from the name of its scope, or from its uid if it has no scope yet.
+    """Returns the VM id of a QEMU process. ``groups`` is the text of its /proc/PID/cgroup.
 
-    The scope is preferred, because guests with very large ids can have the same uid as other guests.
+    The id is taken from the name of the process's systemd scope. If the process has no scope yet, the id is
+    computed from its uid. The uid is only the fallback, because a guest with a very large id can have the
+    same uid as another guest.
     """
     named = (int(vmid) for vmid in re.findall(r"/(\d+)\.scope\b", groups))
     return next((vmid for vmid in named if guest_uid(vmid) == uid), uid - UID_BASE)
@@ -68,14 +78,17 @@ class HostResources(ABC):
 
     @abstractmethod
     def bridge_exists(self, bridge: str) -> bool:
-        """Returns whether a card can use this bridge on this node."""
+        """Returns whether a guest's network card can use this bridge on this node."""
 
     @abstractmethod
     async def open_link(self, vmid: int, key: str, nic: Nic) -> Link:
-        """Open the host's side of one card. The caller closes the descriptors. Raises ``GuestError``."""
+        """Open the host's side (the tap) of one network card. Raises ``GuestError``.
+
+        The caller closes the descriptors.
+        """
 
     async def open_links(self, config: GuestConfig) -> dict[str, Link]:
-        """Open the host's side of all cards. Raises like ``open_link``."""
+        """Open the host's side of all of a guest's network cards. Raises ``GuestError``."""
         links: dict[str, Link] = {}
         try:
             for key, nic in config.nics.items():
@@ -87,7 +100,7 @@ class HostResources(ABC):
 
     @abstractmethod
     async def admit(self, config: GuestConfig, pids: Sequence[int]) -> None:
-        """Move the processes into the guest's scope before the guest runs. Raises ``KvorumError``."""
+        """Move the processes into the guest's systemd scope before the guest runs. Raises ``KvorumError``."""
 
     async def limit(self, config: GuestConfig) -> None:
         """Set a running guest's CPU limits, or remove them. Raises ``KvorumError``."""
@@ -96,35 +109,36 @@ class HostResources(ABC):
     async def put_behind_guests(self, pid: int, name: str) -> None:
         """Lower a process's CPU and I/O weight, so that guests take precedence when the node is busy.
 
-        ``name`` describes the process, and becomes part of its scope's name. Raises ``KvorumError``.
+        The process is moved into a systemd scope of its own. ``name`` describes the process, and becomes part
+        of the scope's name. Raises ``KvorumError``.
         """
         return
 
     def qemus(self) -> dict[int, int]:
-        """Returns a mapping from VM id to QEMU's pid for this node, including guests without a run record.
+        """Returns the pids of the guests' QEMU processes on this node, by VM id. Blocks.
 
-        The mapping is empty if all guests run as the same user, because QEMUs are found by their uids.
-        Blocks.
+        The processes are recognized by their uids, so a QEMU is found even if its ``RunRecord`` is lost. If
+        guests don't have uids of their own (``PlainHostResources``), the result is empty.
         """
         return {}
 
     def unlimited(self, config: GuestConfig) -> str:
-        """Returns a warning about the guest's limits that this node can't enforce; empty if none."""
+        """Returns a warning if this node can't enforce the guest's CPU or network limits, else ``""``."""
         wanted = [key for key in LIMITS if key in config.settings]
         return f"{' and '.join(wanted)} need a node with systemd" if wanted else ""
 
     def own_volume(self, vmid: int, volume: VolumeId, path: Path) -> None:
-        """Make the guest's QEMU the owner of a volume's file. Raises ``GuestError`` for a foreign volume.
+        """Make the guest's uid the owner of a volume's file.
 
-        A volume is foreign unless its name contains the guest's id. The guest's configuration is not
-        consulted.
+        Raises ``GuestError`` if the volume does not belong to the guest. Only the VM id in the volume's name
+        decides this, not the guest's configuration.
         """
         if owner(volume) != vmid:
             raise GuestError(f"'{volume}' does not belong to VM {vmid}, so its file is not given to it")
         self.own(vmid, path)
 
     def own(self, vmid: int, path: Path, mode: int = 0o600) -> None:
-        """Make the guest's QEMU the owner of a file or directory. By default, nobody else has access."""
+        """Make the guest's uid the owner of a file or directory. By default, nobody else has access."""
         identity = self.identity(vmid)
         try:
             if identity is not None:
@@ -137,7 +151,7 @@ class HostResources(ABC):
 
 
 class PlainHostResources(HostResources):
-    """The resources of an ordinary user: no other uids, no scopes, and QEMU's user networking."""
+    """Host resources without root privileges: no uid per guest, no systemd scopes, and NAT networking."""
 
     def identity(self, vmid: int) -> Identity | None:
         return None
@@ -160,7 +174,10 @@ class SystemHostResources(HostResources):
     def __init__(self, systemd: Systemd) -> None:
         self._systemd = systemd
         self._one_way = False
-        """Whether rate limits apply only to what guests receive. Detected when a limited card is opened."""
+        """Whether this kernel can limit only the traffic to a guest, and not the traffic from it.
+
+        This is detected when a network card with a rate limit is opened.
+        """
 
     def identity(self, vmid: int) -> Identity | None:
         uid = guest_uid(vmid)
@@ -190,7 +207,7 @@ class SystemHostResources(HostResources):
         return Link(taps.fds, tuple(fd for fd in vhosts if fd is not None), taps.mtu)
 
     async def admit(self, config: GuestConfig, pids: Sequence[int]) -> None:
-        from dbus_fast import Variant  # here, because pveproxy imports this module but starts no guests
+        from dbus_fast import Variant  # imported late: pveproxy loads this module but starts no guests
 
         scope = f"{config.vmid}.scope"
         await self._systemd.reset_failed(scope)
@@ -207,7 +224,8 @@ class SystemHostResources(HostResources):
     async def put_behind_guests(self, pid: int, name: str) -> None:
         from dbus_fast import Variant
 
-        # Nice values only matter within a scope. Between scopes, the scopes' weights decide.
+        # A nice value would not help, because it only ranks processes within one scope. Between scopes, the
+        # kernel divides the time by weight.
         properties = {
             "Slice": Variant("s", "qemu.slice"),
             "CollectMode": Variant("s", "inactive-or-failed"),
@@ -234,7 +252,7 @@ class SystemHostResources(HostResources):
 
 
 def _limits(config: GuestConfig) -> dict[str, Variant]:
-    """Returns the CPU limit and the CPU weight of the scope (systemd.resource-control(5))."""
+    """Returns the systemd properties for a guest's CPU limit and CPU weight (systemd.resource-control(5))."""
     from dbus_fast import Variant
 
     most = float(config.text("cpulimit", "0"))
@@ -246,7 +264,7 @@ def _limits(config: GuestConfig) -> dict[str, Variant]:
 
 
 def _controllers(root: Path = Path("/sys/fs/cgroup")) -> frozenset[str]:
-    """Returns the available controllers of this host's control groups, for version 2 or 1."""
+    """Returns the cgroup controllers that are available on this host. Works with cgroup v1 and v2."""
     try:
         return frozenset((root / "cgroup.controllers").read_text().split())
     except OSError:

@@ -1,8 +1,8 @@
-"""Changes the devices of a running guest. ``apply_modes`` decides which changes are possible.
+"""Changes the devices of a running guest. The module ``apply_modes`` decides which changes are possible.
 
-A plugged device gets the same name and address as in a new command line, because a migration's target builds
-the machine from the configuration. So a device can't be hot-plugged if it needs a PCI bridge that the running
-machine doesn't have.
+A hot-plugged device gets the same name and address that it would get at a fresh start. This is necessary
+because the target node of a migration builds the machine from the configuration. As a result, a device can't
+be hot-plugged if its address is on a PCI bridge that is missing from the running machine.
 """
 
 from __future__ import annotations
@@ -64,10 +64,11 @@ _SWITCHES = frozenset({"mq"})
 
 
 class Hotplug:
-    """Hot-plugs and unplugs one guest's devices. A method that raises ``KvorumError`` leaves QEMU unchanged.
+    """Hot-plugs and unplugs one guest's devices.
 
-    After ``RemovalRequested``, the guest may still release the device later. The caller can then repeat the
-    change, which continues where it stopped.
+    If a method raises ``KvorumError``, QEMU's devices are left as they were. The error ``RemovalRequested``
+    means that the guest has not released a device in time, but may still do so later. The caller can then
+    repeat the change, which continues where it stopped.
     """
 
     def __init__(self, starter: QemuStarter, guest: RunningGuest) -> None:
@@ -77,9 +78,10 @@ class Hotplug:
         self._catching_up = ""
 
     async def change(self, now: GuestConfig, then: GuestConfig, key: str) -> None:
-        """Change the setting ``key`` from its value in ``now`` to its value in ``then``.
+        """Apply a change of the setting ``key`` to the running QEMU.
 
-        Call this only for changes for which ``way`` returns ``PLUG``.
+        ``now`` is the configuration before the change, and ``then`` is the configuration after it. Call this
+        only if ``way`` returns ``PLUG`` for the change.
         """
         if key in LIMITS:
             await self._starter.resources.limit(then)
@@ -102,7 +104,10 @@ class Hotplug:
             await self._disk(now, then, key)
 
     async def lost(self, config: GuestConfig) -> set[str]:
-        """Returns the keys of the settings whose devices the guest has released, fully or in part."""
+        """Returns the keys of configured devices that are missing from QEMU because the guest released them.
+
+        The result includes ``memory`` if a DIMM is missing, and ``vcpus`` if a CPU is missing.
+        """
         present = await self._devices()
         keys = {*config.nics, *config.bus_disks, *config.host_usbs}
         found = {key for key in keys if key not in present}
@@ -113,7 +118,10 @@ class Hotplug:
         return found
 
     async def clean(self, key: str) -> None:
-        """Remove the back end of a device that the guest has released and that is no longer configured."""
+        """Remove the leftover back end of a device that is no longer in the configuration.
+
+        Does nothing if the guest has not released the device yet.
+        """
         if key in await self._devices():
             return
         if key.startswith("net"):
@@ -122,15 +130,16 @@ class Hotplug:
             await self._drop_descriptor(key)
         else:
             await self._forget(key)
-            with contextlib.suppress(QmpError):  # a controller that stays still uses its thread
+            with contextlib.suppress(QmpError):  # fails if a leftover controller still uses the thread
                 await self._end_thread(thread_name(key))
         self._note(key, False)
 
     async def catch_up(self, now: GuestConfig, then: GuestConfig, key: str) -> None:
-        """Make QEMU match ``then`` after the guest has released a device later than the deadline.
+        """Complete a change that timed out while it waited for the guest to release a device.
 
-        If this fails, restores the devices of the old configuration ``now`` as far as possible, and raises
-        ``KvorumError``. If the daemon dies meanwhile, the next one completes the change.
+        Call this once the guest has released the device. ``now`` is the old configuration, and ``then`` is
+        the new one. If the change fails, restores the old devices as far as possible and raises
+        ``KvorumError``. If the daemon dies during the change, it completes the change after its restart.
         """
         self._catching_up = key
         try:
@@ -154,7 +163,11 @@ class Hotplug:
 
     @contextlib.contextmanager
     def _leaving(self, key: str) -> Iterator[None]:
-        """Record in ``RunRecord.leaving`` that the ``with`` block asks the guest to release a device."""
+        """List a device in ``RunRecord.leaving`` while the ``with`` block asks the guest to release it.
+
+        The entry stays if the block raises ``RemovalRequested``, because the guest may still release the
+        device later.
+        """
         self._note(key, True)
         try:
             yield
@@ -174,10 +187,11 @@ class Hotplug:
 
     @contextlib.asynccontextmanager
     async def _bringing(self, controllers: Iterable[str]) -> AsyncIterator[None]:
-        """Plug the missing controllers on entry, and unplug them again if the ``with`` block fails.
+        """Plug the missing controllers before the ``with`` block, and unplug them again if the block fails.
 
-        If the guest does not release such a controller, raises a ``GuestError`` that also names the
-        controller. The controller then stays, and the next plugged device uses it.
+        This clean-up fails if the guest keeps a controller. In that case, a ``GuestError`` reports the
+        original error and names the controller. The controller stays in QEMU, and is reused for the next
+        device that needs it.
         """
         brought: list[str] = []
         try:
@@ -222,8 +236,8 @@ class Hotplug:
             await self._guest.limit(key, new)
             return
         if old:
-            # If this is the controller's last disk, the controller is removed too. If the guest refuses, both
-            # stay.
+            # A controller's last disk is removed by unplugging the controller. So if the guest refuses, the
+            # disk and the controller both stay.
             with self._leaving(key):
                 for device in sorted(_ids(now) - _ids(then)) or (key,):
                     await unplug(self._monitor, device)
@@ -252,7 +266,7 @@ class Hotplug:
             with contextlib.suppress(QmpError):
                 await self._monitor.execute("blockdev-del", {"node-name": node_name(key)})
                 await take_back(self._monitor, key)
-            with contextlib.suppress(QmpError):  # a controller that stays still uses its thread
+            with contextlib.suppress(QmpError):  # fails if a leftover controller still uses the thread
                 await self._end_thread(thread)
             raise
 
@@ -271,7 +285,10 @@ class Hotplug:
             await self._insert(key, new)
 
     async def _insert(self, key: str, disk: Disk) -> None:
-        """Insert the medium of ``disk``, if it names one, into an empty drive, and close the tray."""
+        """Insert the medium of ``disk`` into an empty CD drive, and close the tray.
+
+        If ``disk`` has no medium, only closes the tray.
+        """
         drive = await self._starter.drive(self._guest.vmid, key, disk)
         try:
             await self._forget(key)
@@ -291,7 +308,7 @@ class Hotplug:
             raise
 
     async def _with_open_tray(self, key: str, command: str, arguments: dict[str, str]) -> None:
-        """Open the tray and run a command that needs it open. Retries if the guest closes the tray."""
+        """Open a CD drive's tray and run a QMP command. Retries if the guest closes the tray in between."""
         for left in reversed(range(TRAY_TRIES)):
             await self._monitor.execute("blockdev-open-tray", {"id": key, "force": True})
             try:
@@ -353,7 +370,8 @@ class Hotplug:
         opened = await asyncio.to_thread(usb.open_one, key, new) if new else None
         try:
             if old:
-                # The last device is removed together with the controller. If the guest refuses, both stay.
+                # The last USB device is removed by unplugging the controller. So if the guest refuses, the
+                # device and the controller both stay.
                 with self._leaving(key):
                     await unplug(self._monitor, key if then.usbs else usb.CONTROLLER_ID)
                 await self._drop_descriptor(key)

@@ -1,6 +1,6 @@
-"""Explains why QEMU has paused a guest after an I/O error: a storage is full or failing. Pure.
+"""Explains why QEMU has paused a guest after an I/O error on a full or failing storage. Pure.
 
-QEMU pauses a guest if there is no space for a write (``werror=enospc``, the default). It repeats the write
+By default (``werror=enospc``), QEMU pauses a guest if there is no space for a write. QEMU repeats the write
 when the guest is resumed (QEMU's QMP reference, BLOCK_IO_ERROR).
 """
 
@@ -16,14 +16,18 @@ _NO_SPACE = "no space left"
 
 
 def told(config: GuestConfig, data: Mapping[str, Any]) -> str:
-    """Returns the explanation of a BLOCK_IO_ERROR event, and what to do."""
+    """Returns a message that explains a BLOCK_IO_ERROR event and tells the admin what to do."""
     key = _disk(config, str(data.get("node-name", "")), str(data.get("qom-path", "")))
     reason = f"{data.get('operation', 'an access')} failed: {data.get('reason', 'I/O error')}"
     return _sentence(config, key, _NO_SPACE if data.get("nospace") else reason)
 
 
 def found(config: GuestConfig, devices: Sequence[Mapping[str, Any]]) -> str:
-    """Returns the explanation for a guest that was paused before this daemon started, and what to do."""
+    """Returns a message that explains which I/O error has paused a guest and tells the admin what to do.
+
+    ``devices`` is the answer to ``query-block``. Use this if the daemon has missed the BLOCK_IO_ERROR event,
+    for example because the guest was paused before the daemon started.
+    """
     for device in devices:
         status = device.get("io-status", "ok")
         if status != "ok":

@@ -1,7 +1,8 @@
 """Gives disks with ``iothread=1`` a thread of their own in QEMU, so that nothing else delays their I/O.
 
-The thread serves a device: a virtio disk, or the controller of a single SCSI disk with
-``virtio-scsi-single``. For all other disks the setting has no effect, as in Proxmox VE.
+QEMU assigns I/O threads to PCI devices, so the disk needs a PCI device of its own. A virtio disk is such a
+device. A SCSI disk has its own controller if ``scsihw`` is ``virtio-scsi-single``. For all other disks the
+setting has no effect, as in Proxmox VE.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ def thread_name(key: str) -> str:
 
 
 def threads(config: GuestConfig) -> list[str]:
-    """Returns the names of all threads, in the order of the disks."""
+    """Returns the names of all I/O threads of a guest, in the order of its disks."""
     return [name for key in config.bus_disks if (name := thread_of(config, key)) is not None]
 
 

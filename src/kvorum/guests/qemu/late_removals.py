@@ -1,7 +1,8 @@
 """Applies changes that had to wait until a guest released a device.
 
-A guest may release a device long after the request, at the latest when it reboots. Then the pending change
-takes effect: the device is removed or replaced.
+A device can only be hot-unplugged when the guest's operating system releases it. That may happen long after
+the request, at the latest when the guest reboots. This module then completes the pending change, which
+removes or replaces the device.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ RETRY_S = 30.0
 
 
 class LateRemovals:
-    """Watches every guest that ``GuestManager`` adopts for devices that the guest releases late."""
+    """Watches all running guests of this node, and completes a hot-unplug when a guest finally allows it."""
 
     def __init__(self, manager: GuestManager, changes: Changes) -> None:
         self._manager = manager
@@ -32,13 +33,16 @@ class LateRemovals:
         manager.on_adopt(self.follow)
 
     def follow(self, guest: RunningGuest) -> None:
-        """React to devices that the guest releases from now on, or released while no daemon was running."""
+        """Start watching a guest, and apply its pending changes whenever it releases a device.
+
+        This includes devices that the guest released while the daemon was not running.
+        """
         task = asyncio.create_task(self._follow(guest), name=f"late removals of VM {guest.vmid}")
         self._following.add(task)
         task.add_done_callback(self._following.discard)
 
     async def close(self) -> None:
-        """Stop watching the guests. The next daemon applies any changes that are still pending."""
+        """Stop watching the guests. Changes that are still pending are applied after the daemon restarts."""
         tasks = list(self._following)
         for task in tasks:
             task.cancel()
@@ -51,18 +55,20 @@ class LateRemovals:
                     while True:
                         await self._catch_up(guest)
                         await events.next()
+            # If QEMU keeps running, only the connection was lost, and the heartbeat will reconnect.
             if await guest.process.wait(LOST_PAUSE_S):
-                return  # otherwise only the connection was lost, and there will be another
+                return
 
     async def _catch_up(self, guest: RunningGuest) -> None:
-        """Apply the pending changes. Retries after errors, such as another operation using the guest."""
+        """Apply a guest's pending changes. Retries after errors, for example if the guest is locked."""
         told = ""
         while self._manager.running(guest.vmid) is guest:
             async for membership in self._manager.store.watch_membership():
                 if membership.quorate:
                     break
             try:
-                if self._manager.registry.exists(guest.vmid):  # else the guest is migrating to or from here
+                # The configuration is missing while the guest migrates to or from this node.
+                if self._manager.registry.exists(guest.vmid):
                     await self._changes.catch_up(guest)
                     return
             except QmpLost:

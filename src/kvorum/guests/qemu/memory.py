@@ -1,9 +1,10 @@
 """Builds QEMU's arguments for a guest's memory and NUMA nodes.
 
-With ``hotplug: memory``, 1024 MiB are static base memory and the rest is in DIMMs of fixed sizes. The DIMMs
-depend only on the amount of memory and not on the order of changes, because a migration's target knows only
-the amount. There are up to 32 DIMMs of each size. The first size is 512 MiB, and each further size is twice
-the one before.
+With ``hotplug: memory``, the first 1024 MiB are static base memory, and the rest is in DIMMs. The first 32
+DIMMs have 512 MiB each, the next 32 have 1 GiB each, and so on, doubling up to 8 GiB.
+
+So the same amount of memory always results in the same DIMMs, no matter which changes led to it. This is
+necessary because the target node of a migration knows only the amount.
 """
 
 from __future__ import annotations
@@ -18,7 +19,10 @@ from kvorum.guests.errors import GuestConfigError
 STATIC_MIB = 1024
 _FIRST_MIB, _EACH, _SIZES = 512, 32, 5
 SLOTS = _EACH * _SIZES
-"""The number of DIMM slots. With alignment, all of them stay below the 1 TiB that 40 address bits allow."""
+"""The number of DIMM slots.
+
+Even with the gaps for alignment, all DIMMs fit below 1 TiB, which is the limit of a CPU with 40 address bits.
+"""
 _MOST_MIB = STATIC_MIB + sum(_EACH * (_FIRST_MIB << size) for size in range(_SIZES))
 
 
@@ -31,7 +35,7 @@ class Dimm:
 
     @property
     def name(self) -> str:
-        """The device's id, such as ``dimm0``. The id of its memory back end is then ``mem-dimm0``."""
+        """The DIMM's device id, such as ``dimm0``. Its memory back end has an id like ``mem-dimm0``."""
         return f"dimm{self.number}"
 
 
@@ -71,7 +75,10 @@ def memory(config: GuestConfig) -> list[str]:
 
 
 def _nodes(config: GuestConfig, base_mib: int) -> Mapping[str, NumaNode]:
-    """Returns the configured NUMA nodes. If only ``numa`` is set, returns one for each socket."""
+    """Returns the guest's NUMA nodes; none if the setting ``numa`` is off.
+
+    If the configuration does not define any nodes (``numaN``), returns one node for each CPU socket.
+    """
     if not config.flag("numa"):
         return {}
     written = config.numa_nodes

@@ -12,7 +12,7 @@ from kvorum.guests.errors import GuestConfigError
 from kvorum.guests.qemu import spice
 
 WATCHDOG, RNG, AUDIO, VIOMMU = "0x4", "0x10", "0x11", "0x9"
-"""Addresses on pci.0. The IOMMU is on pcie.0."""
+"""The PCI addresses of these devices. The IOMMU is on the bus pcie.0, and the others are on pci.0."""
 TPM = "tpm"
 """The id of the character device that connects QEMU to the guest's swtpm."""
 TPM_BYTES = 4 << 20
@@ -81,7 +81,10 @@ def _tpm(config: GuestConfig, fd: int | None) -> Iterator[str]:
 
 
 def _agents(config: GuestConfig) -> Iterator[str]:
-    """Returns the arguments for the ports that share clipboard, screens and folders with the viewer."""
+    """Returns the arguments for the virtio-serial ports that the SPICE agents in the guest use.
+
+    Through these ports, the guest shares its clipboard, screen layout and folders with the console client.
+    """
     if not (config.vga.clipboard or spice.wanted(config)):
         return
     if not (config.agent.enabled and config.agent.type == "virtio"):

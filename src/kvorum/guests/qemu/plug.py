@@ -1,8 +1,8 @@
-"""Changes the number of CPUs and the memory of a running guest.
+"""Changes the number of CPUs and the amount of memory of a running guest.
 
-CPUs are plugged in QEMU's own order, and memory in DIMMs of fixed sizes (``memory.py``). So after any
-sequence of changes, the guest has the same devices as after a fresh start. A migration depends on this,
-because its target starts a fresh QEMU.
+CPUs are plugged in the order in which QEMU fills the slots at a start. Memory is plugged in DIMMs of fixed
+sizes (``memory.py``). So after any sequence of changes, the guest has the same devices as after a fresh
+start. Migration depends on this, because the target node starts a fresh QEMU.
 """
 
 from __future__ import annotations
@@ -16,7 +16,10 @@ from kvorum.guests.qemu.memory import Dimm, dimms
 from kvorum.guests.qemu.qmp import Monitor
 
 UNPLUG_DEADLINE_S = 5.0
-"""How long to wait for a guest to release a device. A guest without the device's driver never does."""
+"""How long to wait for a guest to release a device.
+
+A guest that lacks the driver for a device never releases the device.
+"""
 
 _REFUSED = ("DEVICE_UNPLUG_GUEST_ERROR", "MEM_UNPLUG_ERROR")
 _ASKED_BEFORE = "in the process of unplug"
@@ -24,11 +27,13 @@ _ABSENT = ("not found", "Failed to find")
 
 
 async def unplug(monitor: Monitor, device: str) -> None:
-    """Ask the guest to release a device, and wait for it. ``device`` is a QEMU id or QOM path.
+    """Ask the guest to release a device, and wait until it has done so. ``device`` is an id or a QOM path.
 
-    Does nothing if QEMU has no such device. Raises ``GuestError`` if the guest refuses. Raises
-    ``RemovalRequested`` if the guest does not react in time. The request then stays pending, because
-    ``device_del`` can't be withdrawn, and the guest's next reset completes it (QEMU's QMP reference).
+    Does nothing if QEMU has no such device. Raises ``GuestError`` if the guest refuses.
+
+    Raises ``RemovalRequested`` if the guest does not react in time. The request then stays pending, because
+    ``device_del`` can't be withdrawn. QEMU removes the device at the latest when the guest is reset (QEMU's
+    QMP reference).
     """
     async with monitor.listen("DEVICE_DELETED", *_REFUSED) as events:
         try:
@@ -79,8 +84,8 @@ async def change_cpus(monitor: Monitor, wanted: int, accelerator: str) -> None:
             f"vcpus: the running VM can have at most {len(slots)} CPUs; {wanted} CPUs need a restart"
         )
     if wanted < had and accelerator == "tcg":
-        # QEMU 10 counts a TCG thread for each CPU that was ever plugged, and aborts when the next one is
-        # plugged.
+        # Without KVM, QEMU 10 keeps counting the TCG thread of a removed CPU. It would then abort when
+        # another CPU is plugged.
         raise GuestError(f"vcpus: the VM keeps its {had} CPUs, because QEMU can't remove a CPU without KVM")
     try:
         for slot in slots[had:wanted]:
@@ -122,9 +127,10 @@ def _place(slot: dict[str, object]) -> tuple[int, ...]:
 
 
 async def change_memory(monitor: Monitor, now: GuestConfig, then: GuestConfig) -> None:
-    """Change the guest's memory from that of ``now`` to that of ``then``.
+    """Plug or unplug DIMMs to change the guest's memory size.
 
-    If the guest doesn't release a DIMM, restores the previous amount and raises ``GuestError``.
+    ``now`` is the old configuration, and ``then`` is the new one. If the guest doesn't release a DIMM,
+    restores the previous size and raises ``GuestError``.
     """
     before, after = dimms(now), dimms(then)
     done: list[Dimm] = []
@@ -143,7 +149,10 @@ async def change_memory(monitor: Monitor, now: GuestConfig, then: GuestConfig) -
 
 
 async def bring_memory_back(monitor: Monitor, config: GuestConfig, present: Container[str]) -> None:
-    """Plug the DIMMs again that ``config`` requires but the guest has released. Raises ``GuestError``."""
+    """Plug released DIMMs back in if ``config`` still requires them. Raises ``GuestError``.
+
+    ``present`` contains the ids of the devices that QEMU currently has.
+    """
     for dimm in dimms(config):
         if dimm.name not in present:
             await remove(monitor, "object-del", {"id": f"mem-{dimm.name}"})

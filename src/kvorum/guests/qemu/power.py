@@ -1,4 +1,4 @@
-"""Shuts down a guest by its agent or by the power button."""
+"""Shuts down a guest through its guest agent or by pressing the ACPI power button."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ from kvorum.guests.qemu.guest import RunningGuest
 log = logging.getLogger(__name__)
 
 AGENT_SHARE = 0.5
-"""The fraction of the timeout allowed for a shutdown by the agent, before the power button is pressed."""
+"""The fraction of the shutdown timeout spent waiting for the agent before pressing the power button."""
 
 END_S = 1.0
 """How long QEMU's process may take to exit after it has closed its connections."""
 
 
 async def switch_off(guest: RunningGuest, agent: AgentChannel | None, timeout_s: float) -> bool:
-    """Ask a guest to shut down, and wait for QEMU's end. Returns whether it ended in time.
+    """Ask a guest to shut down, and wait for QEMU to exit. Returns whether QEMU exited in time.
 
-    Asks the agent first. If the agent refuses or does not answer, or if the guest continues to run, presses
-    the power button. Some guests react to only one of the two.
+    Asks the guest agent first. Then presses the power button if the agent refuses or does not answer, or if
+    the guest continues to run. Both methods are tried because some guests react to only one of them.
     """
     loop = asyncio.get_running_loop()
     end, half = loop.time() + timeout_s, loop.time() + timeout_s * AGENT_SHARE
@@ -37,6 +37,6 @@ async def switch_off(guest: RunningGuest, agent: AgentChannel | None, timeout_s:
         log.info("VM %d: %s; pressing the power button", guest.vmid, why)
     try:
         await guest.monitor.execute("system_powerdown")
-    except QmpError as error:  # QEMU may be ending; the caller decides after the time limit
+    except QmpError as error:  # QEMU may be exiting; if it isn't, the wait below times out
         log.info("VM %d: %s", guest.vmid, error)
     return await guest.process.wait(max(0.0, end - loop.time()))

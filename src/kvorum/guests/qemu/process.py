@@ -41,7 +41,10 @@ class Process:
         self.pid = pid
         self.ended = asyncio.Event()
         self.status: int | None = None
-        """The exit status, as in ``Popen.returncode``. Always ``None`` for an earlier daemon's process."""
+        """The exit status, as in ``Popen.returncode``.
+
+        It stays ``None`` if the process was started before the daemon's last restart.
+        """
         self._pidfd = pidfd
         self._log = log
         asyncio.get_running_loop().add_reader(pidfd, self._exited)
@@ -59,7 +62,10 @@ class Process:
 
     @classmethod
     def attach(cls, pid: int, started: int, log: Path) -> Process | None:
-        """Attach to an existing process. Returns ``None`` if it has ended, even if its pid was reused."""
+        """Attach to an existing process, which is identified by its pid and its start time.
+
+        Returns ``None`` if the process has ended, even if another process now has its pid.
+        """
         try:
             pidfd = os.pidfd_open(pid)
         except OSError:
@@ -70,7 +76,7 @@ class Process:
         return cls(pid, pidfd, log)
 
     def signal(self, number: signal.Signals) -> None:
-        """Send a signal to exactly this process. Does nothing if it has ended."""
+        """Send a signal to the process. Does nothing if it has ended, even if its pid has been reused."""
         if self._pidfd >= 0:
             with contextlib.suppress(ProcessLookupError):
                 signal.pidfd_send_signal(self._pidfd, number)
@@ -85,7 +91,7 @@ class Process:
         return True
 
     async def kill(self, deadline_s: float = 10.0) -> bool:
-        """End the process by SIGTERM, and after 3 s by SIGKILL. Returns whether it ended."""
+        """Send SIGTERM, and SIGKILL if the process still runs after 3 s. Returns whether it ended."""
         self.signal(signal.SIGTERM)
         if not await self.wait(TERM_DEADLINE_S):
             self.signal(signal.SIGKILL)
@@ -118,7 +124,10 @@ class Process:
 
 
 def start_time(pid: int) -> int:
-    """Returns a process's start in clock ticks since boot (proc(5), stat, field 22); 0 if it has ended."""
+    """Returns when a process started, in clock ticks since boot, or 0 if the process has ended.
+
+    The value is field 22 of /proc/PID/stat, see proc(5).
+    """
     try:
         text = Path(f"/proc/{pid}/stat").read_text()
     except OSError:
@@ -128,7 +137,10 @@ def start_time(pid: int) -> int:
 
 
 def state(pid: int) -> str:
-    """Returns the state of a process as one letter (proc(5), stat, field 3), such as ``T`` for stopped."""
+    """Returns the state of a process as one letter, such as ``T`` for stopped.
+
+    The value is field 3 of /proc/PID/stat, see proc(5).
+    """
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
     except OSError:
@@ -136,9 +148,9 @@ def state(pid: int) -> str:
 
 
 def of_users(first: int, last: int, name: str) -> dict[int, int]:
-    """Returns a mapping from pid to uid for the processes with a uid from ``first`` to ``last``.
+    """Returns the processes whose uid is between ``first`` and ``last``, as a mapping from pid to uid.
 
-    Only processes whose program's name begins with ``name`` count.
+    A process is included only if its name begins with ``name``.
     """
     found = {}
     for path in Path("/proc").glob("[0-9]*"):
@@ -174,12 +186,13 @@ def bind(pid: int, cpus: Iterable[int]) -> None:
 
 
 def left_over(proc: Path = Path("/proc"), own: int = 0) -> list[int]:
-    """Returns the pids of the processes that a killed daemon has left in this daemon's systemd service.
+    """Returns the pids of processes that a killed daemon has left behind in the daemon's systemd service.
 
-    A guest's QEMU is moved from the service to its own scope before the guest runs. So none of these
-    processes is a running guest. The list is empty if the daemon doesn't run as a service. ``own`` is the
-    daemon's pid; 0 means ``os.getpid()``. Call this before starting any child process, which would be listed
-    too.
+    None of these processes is a running guest, because each QEMU is moved from the service to its own scope
+    before its guest runs. The list is empty if the daemon doesn't run as a service.
+
+    Call this before starting any child process, because children would be listed too. ``own`` is the daemon's
+    pid; 0 means ``os.getpid()``.
     """
     own = own or os.getpid()
     ours = (proc / str(own) / "cgroup").read_text()
@@ -194,7 +207,7 @@ def left_over(proc: Path = Path("/proc"), own: int = 0) -> list[int]:
 
 
 def end(pid: int) -> None:
-    """Kill a process that is not our child, and wait for its end, at most 10 s."""
+    """Kill a process that is not our child, and wait up to 10 s for it to exit."""
     with contextlib.suppress(ProcessLookupError):
         descriptor = os.pidfd_open(pid)
         try:
@@ -217,8 +230,8 @@ def last_output(log: Path) -> str:
 def _as_user(identity: Identity | None) -> list[str]:
     """Returns the ``setpriv`` prefix that runs a program as another user.
 
-    ``Popen`` can change the user too, but for that it would have to fork the daemon, which stalls all the
-    daemon's threads.
+    ``Popen`` could change the user too. But it would then have to use a full ``fork``, which stalls all of
+    the daemon's threads.
     """
     if identity is None:
         return []

@@ -1,12 +1,13 @@
-"""Connects to a guest's QEMU by QMP. It uses the QEMU project's package ``qemu.qmp``.
+"""Connects to a guest's QEMU by QMP, using the QEMU project's package ``qemu.qmp``.
 
-A command returns QEMU's answer, or raises ``QmpRefused``, ``QmpLost`` or ``QmpLate``, which are all
-``QmpError``. If QEMU carries out a command after its deadline, the caller has already got an error. So
-anything that such a late command has added, such as a device, is removed again.
+A command returns QEMU's answer, or raises a ``QmpError``: ``QmpRefused``, ``QmpLost`` or ``QmpLate``. QEMU
+may still carry out a command after the caller has received ``QmpLate``. If such a late command adds
+something, such as a device, this module removes it again.
 
-Every disconnect is handled in the same way, whether QEMU ended, an error occurred or ``close`` was called:
-``closed`` is set, and all waiting callers get ``QmpLost``. Each event carries its arrival time, so that
-callers can measure durations such as a migration's downtime.
+The connection ends when QEMU exits, when an error occurs, or when ``close`` is called. In all three cases,
+the event ``closed`` is set, and all waiting callers get ``QmpLost``.
+
+Each QMP event carries its arrival time, so that callers can measure durations such as a migration's downtime.
 """
 
 from __future__ import annotations
@@ -31,14 +32,17 @@ log = logging.getLogger(__name__)
 
 DEADLINE_S = 10.0
 PATIENCE_S = 30.0
-"""After a command has timed out, the deadlines of later commands are extended to this many seconds.
+"""The grace period after a command has timed out, in seconds.
 
-The seconds count from that timeout. The later commands often clean up after the one that timed out.
+While that command is still unanswered, the deadlines of later commands are extended to the end of the grace
+period. They get the extra time because they often clean up after the command that timed out. Out-of-band
+commands and deadlines shorter than ``DEADLINE_S`` are not extended.
 """
 MOST_UNANSWERED = 6
 """The maximum number of commands in flight, not counting out-of-band ones.
 
-When eight commands are queued, QEMU stops reading, even out-of-band commands (monitor/qmp.c in QEMU).
+When eight commands are queued, QEMU stops reading from the socket, so even out-of-band commands don't get
+through (monitor/qmp.c in QEMU).
 """
 _EVENT_QUEUE = 1000
 _TAKEN_BACK_BY: Mapping[str, tuple[str, str, str]] = {
@@ -49,10 +53,10 @@ _TAKEN_BACK_BY: Mapping[str, tuple[str, str, str]] = {
     "getfd": ("closefd", "fdname", "fdname"),
     "add-fd": ("remove-fd", "fdset-id", "fdset-id"),
 }
-"""The undo commands for commands that add something to QEMU.
+"""How to undo each command that adds something to QEMU.
 
-Each value contains the undo command, the name of its id argument, and the name of the id in the original
-command or its answer.
+Each value has three parts. The first is the undo command, and the second is the name of its id argument. The
+third says which key holds the id in the original command's arguments or answer.
 """
 
 
@@ -66,7 +70,7 @@ class Event:
 
 
 class Subscription:
-    """Collects the events with these names from now on. ``who`` is the guest's name in error messages."""
+    """A queue of the QMP events listed in ``names``. ``who`` is the guest's name for error messages."""
 
     def __init__(self, names: frozenset[str], who: str = "the guest") -> None:
         self.names = names
@@ -74,7 +78,10 @@ class Subscription:
         self._who = who
 
     async def next(self, deadline_s: float | None = None) -> Event:
-        """Wait for the next event. Raises ``QmpLost`` if the connection ends, or ``TimeoutError``."""
+        """Wait for the next event, and return it.
+
+        Raises ``QmpLost`` if the connection ends, and ``TimeoutError`` if the deadline passes.
+        """
         async with asyncio.timeout(deadline_s):
             event = await self.queue.get()
         if event is None:
@@ -83,7 +90,10 @@ class Subscription:
         return event
 
     async def until(self, wanted: Callable[[Event], bool], deadline_s: float) -> Event:
-        """Wait for the first event that is ``wanted``. Raises ``QmpLost``, or ``QmpLate`` at the deadline."""
+        """Wait for the first event for which ``wanted`` returns true, and return it.
+
+        Raises ``QmpLost`` if the connection ends, and ``QmpLate`` if the deadline passes.
+        """
         try:
             async with asyncio.timeout(deadline_s):
                 while True:
@@ -126,9 +136,10 @@ class Monitor:
 
     @classmethod
     async def connect(cls, name: str, address: str, deadline_s: float = DEADLINE_S) -> Monitor:
-        """Connect to QEMU's socket and negotiate. Raises ``QmpLost`` or ``QmpLate``.
+        """Connect to QEMU's socket and complete the QMP handshake. Raises ``QmpLost`` or ``QmpLate``.
 
-        The socket may exist before QEMU serves it. In that case, the call waits for QEMU's greeting.
+        The socket may exist before QEMU is ready to answer on it. In that case, the call waits for QEMU's
+        greeting.
         """
         monitor = cls(name)
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -155,8 +166,9 @@ class Monitor:
     ) -> Any:  # fmt: skip
         """Run a command and return its answer.
 
-        ``oob`` runs it out-of-band, even while QEMU's main loop hangs; QEMU supports this for few commands.
-        Raises ``QmpRefused``, ``QmpLost`` (QEMU is gone) or ``QmpLate``.
+        With ``oob``, the command runs out-of-band, which works even while QEMU's main loop hangs. QEMU allows
+        this for only a few commands. Raises ``QmpRefused`` if QEMU rejects the command, ``QmpLost`` if QEMU
+        is gone, and ``QmpLate`` if the deadline passes.
         """
         if self.closed.is_set():
             raise QmpLost(f"{self.name}: QEMU has ended")
@@ -184,10 +196,11 @@ class Monitor:
             raise QmpLost(f"{self.name}: QEMU ended during '{command}'") from error
 
     async def give(self, descriptor: int, command: str, arguments: Mapping[str, object]) -> Any:
-        """Pass a descriptor to QEMU with a command (``getfd``, ``add-fd``). Our copy stays open.
+        """Pass a file descriptor to QEMU with ``getfd`` or ``add-fd``. The caller's descriptor stays open.
 
-        QEMU keeps only the last descriptor that it received. So descriptors are passed one at a time, and the
-        call fails while an earlier ``getfd`` or ``add-fd`` is still unanswered. Raises like ``execute``.
+        Descriptors are passed one at a time, because QEMU keeps only the last one that it received. If an
+        earlier ``getfd`` or ``add-fd`` has timed out and is still unanswered, the call fails with
+        ``QmpLate``. Other errors are the same as for ``execute``.
         """
         async with self._giving:
             if {"getfd", "add-fd"} & set(self._late.values()):
@@ -233,7 +246,10 @@ class Monitor:
         return answer
 
     def _await_late(self, answer: asyncio.Task[Any], command: str, arguments: Mapping[str, object]) -> None:
-        """Watch an unanswered command whose caller has given up. If it adds something later, undo that."""
+        """Keep waiting for the answer to a command after its caller has given up.
+
+        If the command then succeeds and adds something to QEMU, such as a device, it is undone.
+        """
 
         def came(answer: asyncio.Task[Any]) -> None:
             del self._late[answer]

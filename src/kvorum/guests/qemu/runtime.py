@@ -1,13 +1,18 @@
 """Manages the files of running guests in /run/qemu-server, and the sockets for QEMU.
 
-    100.pid       the pid of QEMU, for other programs
-    100.json      what a later daemon needs to attach to the guest (``RunRecord``)
-    100.qmp       QMP for pvedaemon;  100.mon: QMP for ``qm monitor`` and emergencies
-    100.serial0   a serial port;  100.qga: the channel of the guest agent
-    100.log       QEMU's output;  100.tpm.log: the output of its swtpm
+For example, VM 100 has these files:
 
-The daemon creates the sockets before QEMU starts, and passes them to QEMU. So they belong to root, QEMU needs
-no permission to create them, and early clients simply wait until QEMU is ready.
+    100.pid       the pid of QEMU, for other programs
+    100.json      what the daemon needs to attach to the guest after a restart (``RunRecord``)
+    100.qmp       the QMP socket for pvedaemon
+    100.mon       the QMP socket for ``qm monitor`` and emergencies
+    100.serial0   the socket of a serial port
+    100.qga       the socket of the guest agent
+    100.log       QEMU's output
+    100.tpm.log   the output of the guest's swtpm
+
+The daemon creates the sockets before QEMU starts, and passes them to QEMU. So the sockets belong to root, and
+QEMU needs no permission to create them. A client that connects early simply waits until QEMU is ready.
 """
 
 from __future__ import annotations
@@ -30,31 +35,34 @@ _MAX_SOCKET_PATH = 107
 
 
 class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """The record of a running guest in ``VMID.json``, from which a restarted daemon attaches to it."""
+    """The facts that the daemon needs to attach to a running guest after a restart.
+
+    Saved as ``VMID.json``.
+    """
 
     vmid: int
     pid: int
     started: int
-    """The process's start in clock ticks since boot. With the pid, it identifies the process."""
+    """When the process started, in clock ticks since boot. Used to detect that the pid has been reused."""
     begun: float
-    """When the guest was started or taken over, in Unix seconds. Its uptime counts from here."""
+    """When the guest was started on this node or migrated to it, as Unix time. Uptime counts from then."""
     machine: str
     accelerator: str
     version: str
     """QEMU's version."""
     incoming: bool = False
-    """Whether QEMU waits for an incoming migration. The guest still belongs to the source node."""
+    """Whether QEMU waits for an incoming migration. If so, the guest still belongs to the source node."""
     tpm_pid: int = 0
     """The pid of the guest's swtpm; 0 if the guest has no TPM."""
     tpm_started: int = 0
     standing: bool = False
-    """Whether an operation such as a snapshot may have paused the guest, which must then be resumed."""
+    """Whether the guest must still be resumed, because an operation such as a snapshot may have paused it."""
     leaving: tuple[str, ...] = ()
     """The keys of devices that the guest was asked to release and has not released yet, such as ``net0``."""
 
 
 def found_record(vmid: int, pid: int) -> RunRecord:
-    """Create a record for a QEMU whose record is lost, from its process and its arguments."""
+    """Rebuild the lost ``RunRecord`` of a running QEMU from its process data and command line."""
     process = psutil.Process(pid)
     words = process.cmdline()
     machine = re.search(r"(?:^|,)type=([^,]+)", _after("-machine", words))
@@ -107,7 +115,7 @@ class RunFiles:
         return sockets
 
     def write(self, record: RunRecord) -> None:
-        """Write the record of a running guest. Each file is replaced atomically."""
+        """Write a running guest's ``VMID.json`` and ``VMID.pid``. Each file is replaced atomically."""
         for name, data in (("json", msgspec.json.encode(record)), ("pid", f"{record.pid}\n".encode())):
             path = self.path(record.vmid, name)
             draft = path.with_name(path.name + ".new")
@@ -123,7 +131,7 @@ class RunFiles:
         return record if start_time(record.pid) == record.started else None
 
     def vmids(self) -> list[int]:
-        """Returns the guests that have files here, running or not. A log alone does not count."""
+        """Returns the ids of all guests, running or not, that have files other than logs in the directory."""
         files = (path.name.partition(".") for path in self.directory.glob("*.*"))
         return sorted({int(vmid) for vmid, _, rest in files if vmid.isdigit() and not rest.endswith("log")})
 

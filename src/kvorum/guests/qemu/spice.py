@@ -1,7 +1,7 @@
 """Builds QEMU's arguments for SPICE displays. A guest has such a display if its ``vga`` type is qxl.
 
-QEMU's SPICE server does not listen on a port (``port=0``). A daemon checks the client's password and passes
-each connection to QEMU by QMP, so QEMU itself needs no password. Debian has QEMU's SPICE support in a
+QEMU's SPICE server does not listen on a port (``port=0``). The daemon checks the client's password and passes
+each connection to QEMU over QMP, so QEMU itself needs no password. In Debian, QEMU's SPICE support is a
 separate package.
 """
 
@@ -17,7 +17,7 @@ SERVER = "port=0,disable-ticketing=on"
 VGA_MIB = 16
 """The video memory for one screen."""
 _SCREENS = ("0x18", "0x19", "0x1a")
-"""The addresses of the second to the fourth screen on pci.0."""
+"""The addresses on pci.0 of the display devices for screens 2, 3 and 4."""
 
 
 def wanted(config: GuestConfig) -> bool:
@@ -40,10 +40,14 @@ def server(config: GuestConfig, available: bool) -> list[str]:
 
 
 def screens(config: GuestConfig) -> Iterator[str]:
-    """Returns the display devices. Windows needs one device for each screen, Linux one for all screens."""
+    """Returns the ``-device`` values for the guest's displays.
+
+    Windows needs one device for each screen. Linux uses a single device for all screens.
+    """
     count, memory = config.vga.screens, config.vga.memory_mib
     if count > 1 and not config.windows:
-        # One surface holds all screens. The other sizes keep QEMU's default ratio of 4:1 to ``vgamem_mb``.
+        # All screens share one framebuffer (``vgamem_mb``). As in QEMU's defaults, ``ram_size_mb`` and
+        # ``vram_size_mb`` are four times as large.
         each = memory or VGA_MIB * count
         yield (
             f"qxl-vga,id=vga,max_outputs={count},bus=pci.0,addr=0x2,vgamem_mb={each},"
@@ -60,7 +64,7 @@ def channels(config: GuestConfig) -> Iterator[str]:
     """Returns QEMU's arguments for the SPICE agent's port and for folder sharing."""
     if not wanted(config):
         return
-    if not config.vga.clipboard:  # otherwise VNC clients use the agent's port
+    if not config.vga.clipboard:  # with clipboard=vnc, the VNC clipboard uses the agent's port
         yield from ("-chardev", "spicevmc,id=vdagent,name=vdagent")
         yield from ("-device", "virtserialport,bus=vserial0.0,chardev=vdagent,name=com.redhat.spice.0")
     if config.spice_enhancements.folder_sharing:
@@ -75,7 +79,10 @@ def redirected_usb(key: str, port: int) -> Iterator[str]:
 
 
 def _refuse_parts(config: GuestConfig) -> None:
-    """Raise ``GuestConfigError`` for settings that need a SPICE client if the guest has no SPICE display."""
+    """Raise ``GuestConfigError`` if the guest uses SPICE audio or SPICE USB redirection.
+
+    Call this for guests without a SPICE display, because both features need such a display.
+    """
     if config.audio is not None and config.audio.driver == "spice":
         raise GuestConfigError(
             f"VM {config.vmid}: audio0: driver=spice needs a SPICE display; set 'vga: qxl', or write "

@@ -1,4 +1,4 @@
-"""Starts guests' QEMU processes on this node, and attaches to those that an earlier daemon started.
+"""Starts guests' QEMU processes on this node, and attaches to them again after the daemon has restarted.
 
 The module ``commandline`` builds QEMU's arguments, and the module ``guest`` represents a running guest.
 """
@@ -47,15 +47,15 @@ log = logging.getLogger(__name__)
 
 READY_DEADLINE_S = 30.0
 ATTACH_DEADLINE_S = 1.0
-"""How long a starting daemon waits for one QEMU to answer.
+"""How long the daemon waits for each running QEMU to answer when the daemon starts.
 
-The deadline is short because the HA agent starts only after the daemon has attached to all guests, and the
-watchdog is already active during that time.
+The high-availability (HA) agent starts only after the daemon has attached to all guests. The HA watchdog is
+already running during this wait, so the deadline must be short.
 """
 
 
 class How(TypedDict):
-    """Arguments of ``command_line`` that depend on the reason for the start."""
+    """The arguments of ``command_line`` that differ between a normal start, a migration and a resume."""
 
     machine: str
     pinned: str
@@ -95,14 +95,17 @@ class QemuStarter:
     ) -> RunningGuest:
         """Start the guest's QEMU, with the guest paused. Cleans up completely after an error.
 
-        With ``only_disks``, QEMU only serves the guest's volumes, and the guest never runs in it. ``source``
-        is the node from which the guest migrates. ``sizes`` maps drive keys to the drives' sizes on that
-        node. ``announcer`` is given the guest's taps; the caller must close the announcer, even after an
-        error.
+        Four parameters are for the target node of a migration:
 
-        A guest has only one QEMU. Starting another fails while one runs on this node or on any node except
-        ``source``. Raises ``StartFailed`` with QEMU's last output, or another ``KvorumError`` if something
-        that the guest needs is missing.
+        - ``source`` is the node from which the guest migrates.
+        - ``sizes`` maps each drive's key to its size on the source node.
+        - ``only_disks`` starts a QEMU that only receives the guest's disks and never runs the guest.
+        - ``announcer`` gets copies of the guest's tap descriptors. The caller must close the announcer, even
+          after an error.
+
+        The start fails if the guest already has a QEMU on any node other than ``source``. Raises
+        ``StartFailed`` with QEMU's last output if QEMU does not start. Raises another ``KvorumError`` if
+        something that the guest needs is missing.
         """
         await self._check_alone(config.vmid, source)
         if config.template:
@@ -133,7 +136,10 @@ class QemuStarter:
         announcer: Announcer | None,
         **how: Unpack[How],
     ) -> list[Process]:
-        """Open the guest's devices, and start QEMU, and also swtpm if the guest has a TPM."""
+        """Open the guest's taps, USB devices and sockets, and start QEMU. Returns the started processes.
+
+        If the guest has a TPM, swtpm is started too, and follows QEMU in the list.
+        """
         await asyncio.to_thread(check_installed, config)
         links = await self.resources.open_links(config)
         devices = {} if only_disks else await self._usb(config, links)
@@ -168,7 +174,9 @@ class QemuStarter:
         return begun
 
     async def _check_alone(self, vmid: int, source: str) -> None:
-        """Raise ``GuestError`` if the guest already has a QEMU, even one that hangs or has no record."""
+        """Raise ``GuestError`` if the guest already has a QEMU, even one that hangs or has no
+        ``RunRecord``.
+        """
         record = self.files.read(vmid)
         pid = record.pid if record else (await asyncio.to_thread(self.resources.qemus)).get(vmid)
         if pid:
@@ -180,14 +188,14 @@ class QemuStarter:
             await self.on_begin(vmid, source)
 
     def note_unrecorded(self) -> None:
-        """Write missing records for running QEMUs, so that ``attach`` finds them. Blocks."""
+        """Write a ``RunRecord`` for each running QEMU that lacks one, so that ``attach`` finds it. Blocks."""
         for vmid, pid in self.resources.qemus().items():
             if self.files.read(vmid) is None:
                 with contextlib.suppress(psutil.Error):
                     self.files.write(found_record(vmid, pid))
 
     async def attach(self, config: GuestConfig) -> RunningGuest | None:
-        """Attach to a QEMU that an earlier daemon started. Returns ``None`` if none is running.
+        """Attach to a guest's QEMU after the daemon has restarted. Returns ``None`` if no QEMU is running.
 
         Attaches even if QEMU does not answer; see ``RunningGuest.answers``.
         """
@@ -224,7 +232,11 @@ class QemuStarter:
     async def _settle(
         self, config: GuestConfig, begun: Sequence[Process], machine: str, pinned: str, incoming: bool
     ) -> RunningGuest:
-        """Move QEMU and swtpm into the guest's scope, wait for QEMU, and apply the remaining settings."""
+        """Complete a start: move QEMU and swtpm into the guest's systemd scope, and connect by QMP.
+
+        Then applies the settings that are not on the command line: CPU affinity, disconnected network cards,
+        I/O limits and the balloon size.
+        """
         vmid, process = config.vmid, begun[0]
         helper = begun[1] if len(begun) > 1 else None
         record = RunRecord(
@@ -270,7 +282,10 @@ class QemuStarter:
         return guest
 
     async def _usb(self, config: GuestConfig, links: dict[str, Link]) -> dict[str, int]:
-        """Open the guest's USB devices. If this fails, closes the taps and raises ``GuestError``."""
+        """Open the guest's USB devices.
+
+        On failure, closes the taps in ``links`` and raises ``GuestError``.
+        """
         try:
             return await asyncio.to_thread(usb.open_all, config)
         except BaseException:
@@ -288,10 +303,11 @@ class QemuStarter:
     async def drive(self, vmid: int, key: str, disk: Disk, size_bytes: int = 0) -> Drive | None:
         """Prepare one disk for QEMU. Returns ``None`` for an empty CD drive.
 
-        If the volume belongs to the guest, the guest's uid becomes the owner of its file. Any other file
-        keeps its owner, and the daemon passes QEMU a descriptor. ``size_bytes`` is the size that the guest
-        sees; 0 for the whole volume. Raises ``GuestError`` if the disk does not exist or can't be used as a
-        drive.
+        If the volume belongs to the guest, the guest's uid becomes the owner of the volume's file. Any other
+        file keeps its owner, so the daemon must later open it and pass the descriptor to QEMU.
+
+        ``size_bytes`` is the size that the guest should see; 0 means the whole volume. Raises ``GuestError``
+        if the disk does not exist or can't be used as a drive.
         """
         if disk.file in ("none", "cdrom"):
             return None
@@ -356,7 +372,7 @@ class QemuStarter:
 
 
 def _is_base(kind: StorageKind, volume: VolumeId) -> bool:
-    """Returns whether a volume is a base for clones, by its name."""
+    """Returns whether a volume's name marks it as a template's disk, which is the base of linked clones."""
     try:
         return kind.based(volume) == volume
     except StorageError:
@@ -387,7 +403,7 @@ def _smaller(path: Path, key: str, size_bytes: int) -> int:
 
 
 def _direct_io(path: Path, format: str) -> bool | None:
-    """Returns whether QEMU can use a file with O_DIRECT. ``None`` if the file does not exist."""
+    """Returns whether QEMU can use a file with O_DIRECT, or ``None`` if the file does not exist."""
     return guests_take_direct_io(path, format) if path.exists() else None
 
 

@@ -12,8 +12,8 @@ _ALWAYS = ("bps", "bps_rd", "bps_wr", "iops", "iops_rd", "iops_wr")
 def limits(disk: Disk) -> dict[str, int]:
     """Returns a disk's I/O limits, keyed by the argument names of ``block_set_io_throttle``.
 
-    Limits and bursts are in bytes/s or operations/s, and burst lengths are in seconds. 0 means no limit. In
-    the settings, ``mbps`` is in MiB/s.
+    Limits and bursts are in bytes/s or operations/s, and burst lengths are in seconds. 0 means no limit. The
+    disk's ``mbps`` options are in MiB/s, and are converted to bytes/s.
     """
     found = dict.fromkeys(_ALWAYS, 0)
     for name in THROTTLES & disk.options.keys():

@@ -1,8 +1,11 @@
-"""Runs a guest's TPM: one swtpm process for each QEMU, with the guest's uid and in its systemd scope.
+"""Runs swtpm, the emulator for a guest's TPM.
 
-QEMU and swtpm use a pair of sockets that nobody else can reach. When QEMU ends, its socket closes, and swtpm
-ends too. The TPM's state is a volume of the guest (``tpmstate0``), which swtpm writes as one file. During a
-migration, QEMU sends the state together with the memory.
+Each QEMU with a TPM gets its own swtpm process, which runs with the guest's uid and in the guest's systemd
+scope. The two processes talk over a socket pair that nobody else can reach. When QEMU exits, its socket
+closes, and swtpm exits too.
+
+swtpm stores the TPM's state in one of the guest's volumes (``tpmstate0``), which it treats as a single file.
+During a migration, QEMU sends the state together with the guest's memory.
 """
 
 from __future__ import annotations
@@ -32,7 +35,8 @@ def arguments(disk: Disk, state: str, control_fd: int) -> list[str]:
 def line() -> Iterator[tuple[socket.socket, socket.socket]]:
     """Yield a socket pair that connects QEMU and swtpm.
 
-    Closes the daemon's copies afterwards, because they would keep swtpm from noticing QEMU's exit.
+    The daemon's copies of the sockets are closed after the ``with`` block. If they stayed open, swtpm would
+    not notice when QEMU exits.
     """
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_STREAM)
     with ours, theirs:

@@ -20,10 +20,10 @@ _STATE_BYTES = 1 << 16
 
 
 async def endorse(state: Path, authority: Path) -> str:
-    """Write keys and certificates into the volume ``state`` of a new TPM 2.0.
+    """Write the endorsement keys and certificates of a new TPM 2.0 into its volume.
 
-    ``authority`` is the directory with the certificate authority's files. Returns the reason for a failure
-    (empty on success).
+    ``state`` is the path of the volume, and ``authority`` is the directory with the certificate authority's
+    files. Returns an empty string on success, or else the reason for the failure.
     """
     program, signer = shutil.which(PROGRAM), shutil.which(SIGNER)
     if program is None or signer is None:
@@ -56,13 +56,19 @@ async def endorse(state: Path, authority: Path) -> str:
 
 
 def _empty(state: Path) -> None:
-    """Zero the start of a partly written volume, so that swtpm creates a new state at the first start."""
+    """Zero the first 64 KiB of a TPM's volume after ``swtpm_setup`` has failed.
+
+    This discards the partly written state, so that swtpm creates a new state when the guest first starts.
+    """
     with contextlib.suppress(OSError), state.open("r+b") as volume:
         volume.write(bytes(_STATE_BYTES))
 
 
 def _configure(authority: Path, signer: str) -> None:
-    """Write our own configuration for swtpm's tools, whose default files belong to libvirt or root."""
+    """Write our own configuration files for swtpm's tools into the directory ``authority``.
+
+    The tools' default files are not used, because they belong to libvirt or root.
+    """
     authority.mkdir(mode=0o700, parents=True, exist_ok=True)
     files: dict[str, dict[str, object]] = {
         "setup.conf": {

@@ -1,8 +1,8 @@
 """Passes USB devices of the host to a guest: finds them in sysfs and opens them for QEMU.
 
-QEMU runs with the guest's own uid and has no access to /dev/bus/usb. It gets each device as an fd set
-(``-add-fd``) and controls it with libusb. The devices have a separate xHCI controller, which only guests with
-USB devices get.
+QEMU runs with the guest's own uid and has no access to /dev/bus/usb. So the daemon opens each device and
+passes the descriptor (``-add-fd``), and QEMU controls the device with libusb. In the guest, the devices are
+attached to a separate xHCI controller. Only guests with USB devices get this controller.
 """
 
 from __future__ import annotations
@@ -18,17 +18,18 @@ from kvorum.guests.qemu.spice import redirected_usb
 
 CONTROLLER_ID = "xhci"
 CONTROLLER = f"qemu-xhci,id={CONTROLLER_ID},bus=pci.0,addr=0x1b,p2=15,p3=15"
-"""The ``-device`` value of the controller. It has a USB 2 and a USB 3 port for every ``usbN``."""
+"""The ``-device`` value of the USB controller. It has a USB 2 and a USB 3 port for each ``usbN`` setting."""
 FIRST_SET = 900
-"""The number of the first device's fd set. QEMU itself assigns numbers from 0."""
+"""The number of the fd set for ``usb0``. It is high because QEMU numbers its own fd sets from 0."""
 
 
 def open_all(
     config: GuestConfig, sysfs: Path = Path("/sys"), devices: Path = Path("/dev/bus/usb")
 ) -> dict[str, int]:
-    """Open the guest's USB devices. Returns their descriptors. Blocks for about 1 ms.
+    """Open the host's USB devices for a guest. Returns their descriptors by key. Blocks for about 1 ms.
 
-    The caller closes the descriptors. Raises ``GuestError`` if a device does not exist, or if several match.
+    The caller closes the descriptors. Raises ``GuestError`` if a ``usbN`` setting matches no device or more
+    than one.
     """
     opened: dict[str, int] = {}
     try:
@@ -79,7 +80,10 @@ def find(key: str, usb: Usb, sysfs: Path, devices: Path) -> Path:
 
 
 def arguments(config: GuestConfig, opened: Mapping[str, int]) -> Iterator[str]:
-    """Returns QEMU's arguments for the controller, the host's devices, and the channels for SPICE clients."""
+    """Returns QEMU's arguments for the USB controller and for each USB device.
+
+    A device is either passed through from the host, or redirected from a SPICE client.
+    """
     if not opened and not any(usb.spice for usb in config.usbs.values()):
         return
     yield from ("-device", CONTROLLER)

@@ -17,9 +17,10 @@ YANK_DEADLINE_S = 3.0
 
 
 async def break_off(monitor: Monitor, nodes: Collection[str] = (), *, migration: bool = False) -> None:
-    """Close the connections of these block nodes, and the migration's too if ``migration`` is set.
+    """Close the network connections of the given block nodes.
 
-    Errors are ignored, because the caller then cancels the operation anyway.
+    If ``migration`` is true, also closes the connection of the running migration. Errors are ignored, because
+    the caller cancels the block job or migration afterwards anyway.
     """
     with contextlib.suppress(QmpError):
         for instance in await monitor.execute("query-yank", oob=True, deadline_s=YANK_DEADLINE_S):

@@ -1,8 +1,11 @@
-"""Announces a migrating guest's MAC addresses from the target node, earlier than the target's QEMU can.
+"""Tells the network's switches early that a migrating guest is now on the target node.
 
-Switches keep sending a guest's frames to the source, which drops them, until they see the guest's MAC address
-at the target. QEMU announces the address only after it has loaded all memory and devices. With the earlier
-announcement, the frames queue up in the target's tap instead, and the guest answers them once it runs.
+Switches keep sending a guest's frames to the source node until they see the guest's MAC address on the target
+node. The source node drops these frames. QEMU announces the address itself, but only after it has loaded all
+memory and devices.
+
+This module announces the address earlier. The frames then queue up in the tap on the target node, and the
+guest answers them once it runs.
 """
 
 from __future__ import annotations
@@ -20,10 +23,10 @@ from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.nic.arguments import Link
 
 REPEAT_AFTER_S = 0.4
-"""The delay before ``repeat`` announces the addresses again.
+"""How long ``repeat`` waits before it announces a migrated guest's MAC addresses again.
 
-That announcement keeps the guest's network driver busy, so the guest should first answer the frames that have
-queued up in the tap.
+The announcement keeps the guest's network driver busy. The delay lets the guest first answer the frames that
+have queued up in the tap.
 """
 _TUNGETVNETHDRSZ = 0x800454D7  # linux/if_tun.h
 _BROADCAST = b"\xff" * 6
@@ -32,7 +35,7 @@ _SHORTEST_FRAME = 60
 
 
 def announcement(mac: str) -> bytes:
-    """Returns a broadcast frame from this address. It is a RARP request (RFC 903), which hosts ignore."""
+    """Returns a broadcast frame with ``mac`` as its sender: a RARP request (RFC 903), which hosts ignore."""
     own = bytes.fromhex(mac.replace(":", ""))
     header = struct.pack("!HHHBBH", _RARP, _ETHERNET, _IPV4, 6, 4, _REVERSE_REQUEST)
     return (_BROADCAST + own + header + (own + bytes(4)) * 2).ljust(_SHORTEST_FRAME, b"\0")
@@ -46,13 +49,16 @@ class Announcer:
         """Maps the descriptor of each tap to the MAC address of its network card."""
 
     def hold(self, nics: Mapping[str, Nic], links: Mapping[str, Link]) -> None:
-        """Keep a descriptor of each connected card's tap."""
+        """Duplicate the tap descriptor of each connected network card, and keep it for ``announce``."""
         for key, link in links.items():
             if link.fds and nics[key].mac and not nics[key].link_down:
                 self._taps[os.dup(link.fds[0])] = nics[key].mac
 
     def announce(self) -> None:
-        """Send one frame from each card, and close the taps. Ignores errors, since QEMU announces too."""
+        """Send one frame from each network card's MAC address, and close the tap descriptors.
+
+        Errors are ignored, because QEMU also announces the addresses later.
+        """
         for tap, mac in self._taps.items():
             with contextlib.suppress(OSError):
                 (header_bytes,) = struct.unpack("i", fcntl.ioctl(tap, _TUNGETVNETHDRSZ, bytes(4)))
@@ -60,7 +66,7 @@ class Announcer:
         self.close()
 
     def close(self) -> None:
-        """Release the taps. Can be called again."""
+        """Close the tap descriptors. It is safe to call this more than once."""
         while self._taps:
             os.close(self._taps.popitem()[0])
 

@@ -14,7 +14,10 @@ _ISA = ((0x300, 9), (0x320, 10), (0x340, 11), (0x360, 3), (0x280, 4), (0x380, 5)
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """The host's side of a network card: a tap's descriptors. If there are none, QEMU's own NAT is used."""
+    """The host's side of a network card: the descriptors of its tap.
+
+    A card without descriptors uses QEMU's built-in NAT.
+    """
 
     fds: tuple[int, ...] = ()
     """The tap's descriptors, one for each queue."""
@@ -51,7 +54,9 @@ def nic_device(key: str, nic: Nic, link: Link) -> str:
         mtu = int(nic.options.get("mtu", "0"))
         if mtu := link.mtu if mtu == 1 else mtu:
             tail += f",host_mtu={mtu}"
-        if len(link.fds) > 1:  # each queue has two vectors; configuration and control have one each
+        if len(link.fds) > 1:
+            # Each queue needs two interrupt vectors. Two more are for configuration changes and for the
+            # control queue.
             tail += f",mq=on,vectors={2 * len(link.fds) + 2}"
     return f"{NIC_MODELS[nic.model]},mac={nic.mac},netdev={key},{where},id={key}{tail}"
 

@@ -1,7 +1,7 @@
-"""Sets up taps in the kernel by rtnetlink: VLANs of bridge ports, bridges for single VLANs, and rate limits.
+"""Configures taps through rtnetlink: sets their VLANs and rate limits, and creates per-VLAN bridges.
 
-A kernel may lack support for VLAN filtering in bridges, or for VLAN devices. It then refuses with EOPNOTSUPP,
-and the guest is not started, because its card would end up in the wrong network.
+A kernel may lack support for VLAN devices or for VLAN filtering in bridges. Such a kernel refuses the request
+with EOPNOTSUPP. The guest is then not started, because its network card would end up in the wrong network.
 """
 
 from __future__ import annotations
@@ -13,13 +13,16 @@ from kvorum.guests.errors import GuestError
 from kvorum.guests.qemu.nic.vlan import DEFAULT_VLAN, Cable
 
 _PVID, _UNTAGGED = 0x2, 0x4
-"""BRIDGE_VLAN_INFO_* in linux/if_bridge.h."""
+"""The flags BRIDGE_VLAN_INFO_PVID and BRIDGE_VLAN_INFO_UNTAGGED from linux/if_bridge.h."""
 _INGRESS = 0xFFFF0000
 """The handle of the ingress qdisc, see linux/pkt_sched.h."""
 _ETH_P_ALL = 0x0003
 _BURST_S = 0.05
 _BURST_BYTES_MIN = 64 << 10
-"""The minimum burst size. It must hold a whole frame, which has up to 64 KiB with segmentation offload."""
+"""The minimum burst size of a rate limit.
+
+A burst must hold a whole frame, and with segmentation offload a frame has up to 64 KiB.
+"""
 
 
 class Route(Protocol):
@@ -46,7 +49,11 @@ class Route(Protocol):
 
 
 def set_vlans(route: Route, key: str, tap: int, plan: Cable) -> None:
-    """Set the VLANs of a bridge's port, and remove the default VLAN that every port has at first."""
+    """Set the untagged and the tagged VLANs of a tap on a VLAN-aware bridge.
+
+    Every new bridge port starts with VLAN 1 as its untagged VLAN. That entry is removed if ``plan`` has a
+    different untagged VLAN.
+    """
     untagged = plan.untagged or DEFAULT_VLAN
     try:
         if untagged != DEFAULT_VLAN:
@@ -60,9 +67,12 @@ def set_vlans(route: Route, key: str, tap: int, plan: Cable) -> None:
 
 
 def make_vlan_bridge(route: Route, key: str, plan: Cable) -> None:
-    """Create the bridge for one VLAN, and the VLAN devices that are its ports. Skips those that exist."""
+    """Create the bridge for one VLAN (such as ``vmbr0v5``), and add VLAN devices as its ports.
+
+    A bridge or VLAN device that already exists is reused.
+    """
     try:
-        for carrier in plan.carriers:  # first: this fails on a kernel without VLANs
+        for carrier in plan.carriers:  # done first, because it fails on a kernel without VLANs
             if not route.link_lookup(ifname=carrier.name):
                 (raw,) = route.link_lookup(ifname=carrier.raw)
                 route.link("add", ifname=carrier.name, kind="vlan", link=raw, vlan_id=carrier.tag)
@@ -78,10 +88,10 @@ def make_vlan_bridge(route: Route, key: str, plan: Cable) -> None:
 
 
 def set_rate(route: Route, tap: int, plan: Cable) -> bool:
-    """Limit the rate of a tap: shape what goes to the guest, and drop excess frames from the guest.
+    """Limit the rate of a tap in both directions. Returns whether both limits are in effect.
 
-    Returns whether both limits are in effect. A kernel without the ``police`` action can only limit the
-    traffic to the guest.
+    Excess traffic to the guest is delayed, and excess traffic from the guest is dropped. A kernel without the
+    traffic-control action ``police`` can only limit the traffic to the guest.
     """
     rate = plan.rate_bytes_s
     burst = max(int(rate * _BURST_S), _BURST_BYTES_MIN)

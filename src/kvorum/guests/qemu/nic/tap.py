@@ -1,6 +1,6 @@
-"""Creates taps: each is the host's side of a guest's network card, and a port of a bridge.
+"""Creates tap devices. A tap is the host's side of a guest's network card, and is attached to a bridge.
 
-A tap exists only as long as a process holds its descriptor. So none is left behind, even if the daemon or
+A tap exists only as long as a process holds its descriptor. So no tap is left behind, even if the daemon or
 QEMU is killed. QEMU gets the descriptor from the daemon, and needs no access to /dev/net/tun.
 """
 
@@ -37,18 +37,22 @@ def tap_name(vmid: int, number: int) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Taps:
-    """A tap in its bridge, with one descriptor for each queue. The caller closes the descriptors."""
+    """An open tap that is attached to a bridge. It has one descriptor per queue, which the caller closes."""
 
     fds: tuple[int, ...]
     mtu: int
     one_way: bool = False
-    """Whether the rate limit applies only to what the guest receives, because the kernel lacks ``police``."""
+    """Whether the rate limit applies only to traffic to the guest.
+
+    This happens if the kernel lacks the traffic-control action ``police``.
+    """
 
 
 async def open_tap(vmid: int, key: str, nic: Nic) -> Taps:
-    """Create the tap ``tapVMIDiN`` in the card's bridge, with its VLANs and its rate limit, and activate it.
+    """Create the tap for a network card, attach it to the card's bridge, and bring it up.
 
-    Raises ``GuestError`` with the name of the card, the bridge or the interface.
+    The tap has a name like ``tap100i0``, and gets the card's VLANs and rate limit. Raises a ``GuestError``
+    that names the card, the bridge or the interface.
     """
     if nic.bridge is None:
         raise ValueError(f"{key} has no bridge")
@@ -63,14 +67,14 @@ async def open_tap(vmid: int, key: str, nic: Nic) -> Taps:
 
 
 def open_vhost() -> int | None:
-    """Open the kernel's virtio-net back end. Returns ``None`` if there is none."""
+    """Open /dev/vhost-net, the kernel's virtio-net back end. Returns ``None`` if it is not available."""
     with contextlib.suppress(OSError):
         return os.open("/dev/vhost-net", os.O_RDWR | os.O_CLOEXEC)
     return None
 
 
 def read_bridge(name: str, root: Path = Path("/sys/class/net")) -> Bridge:
-    """Returns a bridge's present state in the kernel. Raises ``GuestError`` if it does not exist."""
+    """Returns a bridge's current state from sysfs. Raises ``GuestError`` if the bridge does not exist."""
     folder = root / name
     if not (folder / "bridge").is_dir():
         raise GuestError(
@@ -80,7 +84,7 @@ def read_bridge(name: str, root: Path = Path("/sys/class/net")) -> Bridge:
     try:
         aware = (folder / "bridge" / "vlan_filtering").read_text().strip() == "1"
     except OSError:
-        aware = False  # this kernel has no VLANs in bridges
+        aware = False  # this kernel does not support VLAN filtering in bridges
     ports = sorted(path.name for path in (folder / "brif").iterdir()) if (folder / "brif").is_dir() else []
     return Bridge(name, aware, int((folder / "mtu").read_text()), tuple(ports))
 
@@ -116,9 +120,10 @@ def _queue(name: str, many: bool) -> int:
 
 
 def _plug(name: str, key: str, plan: Cable) -> bool:
-    """Configure the tap as planned. Returns whether the rate limit applies in only one direction.
+    """Attach a tap to its bridge, set its VLANs and rate limit from ``plan``, and bring it up.
 
-    Raises ``OSError``, or ``GuestError`` with the kernel's message.
+    Returns true if the rate could be limited in only one direction. Raises ``OSError``, or ``GuestError``
+    with the kernel's message.
     """
     # Imported here, because pveproxy imports this module but creates no taps. This saves 9 MB of its memory.
     from pyroute2 import IPRoute  # type: ignore[import-untyped]  # it has no types

@@ -1,9 +1,12 @@
-"""Plans how a network card's tap is connected: its bridge, its VLANs and its rate. Pure.
+"""Plans how a network card's tap is connected: its bridge, its VLANs and its rate limit. Pure.
 
-On a VLAN-aware bridge, the tap's port gets VLANs: the guest sees ``tag`` untagged and ``trunks`` tagged. With
-neither option, the guest sees all VLANs. On a bridge that is not VLAN-aware, a tag needs a separate bridge
-such as ``vmbr0v5``, whose ports are VLAN devices on the ports of the card's bridge. Proxmox VE uses the same
-names.
+On a VLAN-aware bridge, the VLANs are set on the tap's bridge port. The guest sees the VLAN in the card's
+option ``tag`` untagged, and the VLANs in ``trunks`` tagged. If the card has neither option, the guest sees
+all VLANs.
+
+If the bridge is not VLAN-aware, each tag needs a separate bridge. For example, suppose that ``vmbr0`` has the
+port ``eno1``. A card with ``tag=5`` is then attached to a new bridge ``vmbr0v5``, whose port is the VLAN
+device ``eno1.5``. Proxmox VE uses the same names.
 """
 
 from __future__ import annotations
@@ -24,7 +27,7 @@ _GUESTS = re.compile(r"(tap|veth|fwbr|fwpr|fwln)\d+.*")
 
 @dataclass(frozen=True, slots=True)
 class Bridge:
-    """The present state of one of this node's bridges."""
+    """The current state of a bridge on this node."""
 
     name: str
     vlan_aware: bool = False
@@ -34,7 +37,7 @@ class Bridge:
 
 @dataclass(frozen=True, slots=True)
 class Carrier:
-    """A VLAN device that the tap's bridge needs as a port."""
+    """A VLAN device such as ``eno1.5``, which connects a per-VLAN bridge to the physical network."""
 
     raw: str
     tag: int
@@ -52,11 +55,11 @@ class Cable:
     bridge: str
     mtu: int
     address: str = ""
-    """The tap's own Ethernet address; empty for one that the kernel chooses."""
+    """The tap's own MAC address. If it is empty, the kernel chooses the address."""
     untagged: int | None = None
     """The VLAN that the guest sees untagged. ``None`` if the bridge is not VLAN-aware."""
     tagged: tuple[tuple[int, int], ...] = ()
-    """The ranges of VLANs that pass tagged."""
+    """The VLANs that the guest sees tagged, as ranges of the form ``(first, last)``."""
     carriers: tuple[Carrier, ...] = ()
     rate_bytes_s: int = 0
     """The highest rate in each direction; 0 for no limit."""
@@ -96,11 +99,14 @@ def cable(key: str, nic: Nic, bridge: Bridge) -> Cable:
 
 
 def _tap_address(mac: str) -> str:
-    """Returns the tap's MAC address: the guest's, with a first byte that is higher than on real cards.
+    """Returns the MAC address for a tap: the guest's address with its first byte replaced by ``fe``.
 
-    A bridge without an address of its own uses the lowest address of its ports. If that address changed
-    whenever a guest starts or stops, the host would be unreachable until its neighbours had learned the new
-    one.
+    If the guest's address already begins with ``fe``, the byte becomes ``fa``.
+
+    A bridge without an address of its own uses the lowest address among its ports. The high first byte makes
+    sure that the lowest address belongs to a real network card, not to a tap. If the bridge's address changed
+    with the start or stop of a guest, the host would be unreachable until its neighbours had learned the new
+    address.
     """
     if not mac:
         return ""
