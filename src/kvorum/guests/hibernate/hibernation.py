@@ -1,9 +1,9 @@
 """Hibernates and resumes guests, and cleans up after interrupted attempts.
 
-Both operations end with one write to the store. That write decides whether the saved memory or the running
-QEMU is the guest's valid state (see ``state``). The guest stays paused from before the write until the result
-is known. This ensures that the guest never changes its disks while a later start could still resume it from
-the saved memory.
+Each of the two operations is committed by one write to the guest's configuration (see ``state``). Hibernating
+records the saved memory in the configuration, and resuming removes it again. The guest is paused before this
+write, and stays paused until it is known whether the write has succeeded. Otherwise the guest could change
+its disks, and a later start could load saved memory that no longer matches them.
 """
 
 from __future__ import annotations
@@ -55,9 +55,9 @@ class Hibernator(Settler):
     async def suspend(
         self, vmid: int, *, storage: str = "", skiplock: bool = False, who: str, log: TaskLog
     ) -> None:
-        """Save a guest's memory to a volume and end its QEMU. The next start resumes it.
+        """Save a guest's memory to a volume and end its QEMU. The guest's next start resumes it.
 
-        If this fails, it raises ``KvorumError``. The guest then continues to run, and nothing is left behind.
+        Raises ``KvorumError`` on failure. The guest then continues to run, and nothing is left behind.
         """
         async with (
             self._manager.exclusive(vmid, "suspend to disk"),
@@ -98,10 +98,10 @@ class Hibernator(Settler):
         return kept_in(volume, guest, config)
 
     async def wake(self, config: GuestConfig, say: Say) -> None:
-        """Start QEMU with the saved memory, resume the guest, and remove the volume.
+        """Start QEMU with the saved memory, resume the guest, and remove the volume that held the memory.
 
-        The caller must hold ``GuestManager.exclusive`` for the guest. If this fails, it raises
-        ``KvorumError``, and the guest stays hibernated.
+        The caller must hold ``GuestManager.exclusive`` for the guest. Raises ``KvorumError`` on failure. The
+        guest then stays hibernated.
         """
         vmid = config.vmid
         volume = state.need_memory(config)
@@ -145,7 +145,10 @@ class Hibernator(Settler):
     # Clean-up
 
     async def attached(self, guests: Iterable[RunningGuest]) -> None:
-        """Resume guests that an earlier daemon paused, except those whose hibernation may be committed."""
+        """Resume guests that an earlier daemon paused for an operation and never resumed.
+
+        A guest stays paused if its hibernation may have been committed.
+        """
         for guest in guests:
             if guest.record.standing and not state.undecided(guest.config.lock, guest.status):
                 await quiet(let_go_on(self._manager, guest), DaemonLog())
@@ -166,9 +169,10 @@ class Hibernator(Settler):
         return lock == state.SUSPENDING or (guest is not None and guest.record.standing)
 
     async def _settle(self, vmid: int, log: TaskLog, *, decided: bool = False) -> None:
-        """Complete or undo one guest's hibernation. If it fails, logs a warning and retries later.
+        """Complete or undo one guest's hibernation, depending on the lock in its configuration.
 
-        Set ``decided`` if the store has already acknowledged the operation's last write to the configuration.
+        On failure, logs a warning and schedules a retry. Set ``decided`` if the store has already
+        acknowledged the last write to the configuration.
         """
         try:
             if not decided:

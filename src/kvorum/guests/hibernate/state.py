@@ -1,9 +1,9 @@
 """Reads and writes the state of a hibernation in a guest's configuration, and decides how to clean up. Pure.
 
-``lock: suspending`` means that the memory is being saved, and nothing is committed yet. Writing
-``lock: suspended`` with ``vmstate``, ``runningmachine`` and ``runningcpu`` commits the saved memory as the
-guest's valid state. From then on, the former QEMU must never run the guest again. Removing these settings
-makes the saved memory invalid.
+``lock: suspending`` means that the memory is being saved, and nothing is committed yet. One write then
+commits the hibernation: it sets ``lock: suspended``, ``vmstate``, ``runningmachine`` and ``runningcpu``. From
+then on, the guest must continue from the saved memory, and its old QEMU must never run it again. Removing
+these settings makes the saved memory invalid.
 """
 
 from __future__ import annotations
@@ -31,17 +31,17 @@ class Left(Enum):
     FORGET = auto()
     """The guest runs although it is recorded as hibernated. Discard its outdated saved memory."""
     GIVE_UP = auto()
-    """The memory was not saved completely. Resume the guest. If its QEMU is gone, the guest stays off."""
+    """The hibernation was not committed. Remove the lock, and resume the guest if its QEMU still exists."""
     GO_ON = auto()
     """An interrupted operation has left the guest paused. Resume it."""
 
 
 def left(lock: str | None, status: str | None, standing: bool) -> Left:
-    """Decide which clean-up a guest needs after a hibernation.
+    """Returns the clean-up action that a guest needs after a hibernation.
 
     ``status`` is QEMU's run state, or ``None`` if the guest has no QEMU. ``standing`` tells whether an
-    operation has paused the guest temporarily (``RunRecord.standing``). Call this only once it is known
-    whether the last write to the guest's configuration has succeeded.
+    operation has paused the guest temporarily (``RunRecord.standing``). Before calling this, find out whether
+    the last write to the guest's configuration has succeeded, so that ``lock`` is up to date.
     """
     if lock == SUSPENDED:
         if status is None:
@@ -58,22 +58,25 @@ def undecided(lock: str | None, status: str) -> bool:
 
 
 def begun(config: GuestConfig) -> GuestConfig:
-    """Record that the guest's memory is being saved."""
+    """Returns the configuration with ``lock: suspending``, which means that the memory is being saved."""
     return config.edit({"lock": SUSPENDING})
 
 
 def suspended(config: GuestConfig, kept: Mapping[str, str]) -> GuestConfig:
-    """Record that the guest is hibernated. ``kept`` names the volume, the machine type and the CPU."""
+    """Returns the configuration with ``lock: suspended`` and the settings in ``kept``.
+
+    ``kept`` names the volume with the saved memory, the machine type and the CPU.
+    """
     return config.edit({**kept, "lock": SUSPENDED})
 
 
 def unlocked(config: GuestConfig) -> GuestConfig:
-    """Remove the lock after a failed hibernation."""
+    """Returns the configuration without its lock, for use after a failed hibernation."""
     return config.edit({}, frozenset({"lock"}))
 
 
 def awake(config: GuestConfig) -> GuestConfig:
-    """Remove all settings of a hibernation."""
+    """Returns the configuration without the lock and the other settings of a hibernation."""
     return config.edit({}, (_KEPT & config.settings.keys()) | {"lock"})
 
 

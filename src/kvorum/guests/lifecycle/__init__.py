@@ -1,1 +1,4 @@
-"""Starts, stops and destroys guests, also together with their host and in their start order."""
+"""Starts, stops and destroys guests.
+
+When the host boots or shuts down, this package also starts or shuts down its guests in the configured order.
+"""

@@ -49,16 +49,19 @@ class Removal:
     ) -> None:
         """Destroy the guest and its volumes.
 
-        ``unreferenced`` also removes volumes with the guest's id that no configuration names.
+        If ``unreferenced`` is set, also removes volumes that have the guest's id but appear in no
+        configuration.
         """
         async with self._manager.exclusive(vmid, "destroy"):
             config = await self.check(vmid, skiplock=skiplock)
             others = await self._unreferenced(config, log) if unreferenced else []
-            # Remove the configuration first and the volumes afterwards, so that no guest lacks its disks.
+            # Remove the configuration before the volumes, so that a crash can't leave a guest without disks.
             async with self._unfinished.operation(vmid, "destroy", volumes=own_volumes(config), log=log):
                 await self._manager.registry.destroy(vmid, who)
+            # Leaving this block removes the unreferenced volumes. They have an operation of their own,
+            # because they must be kept if the configuration can't be removed.
             async with self._unfinished.operation(vmid, "destroy", volumes=others, log=log):
-                pass  # recorded only now: these volumes must stay if the destroy above fails
+                pass
 
     async def _unreferenced(self, config: GuestConfig, log: TaskLog) -> list[VolumeId]:
         named = names_in(config.document.render())

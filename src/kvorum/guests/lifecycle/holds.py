@@ -17,13 +17,13 @@ BUSY_WAIT_S = 10.0
 
 
 class Holds:
-    """The mutex of each guest on this node, and the purpose of the operation that holds it."""
+    """Keeps one mutex for each guest on this node, and remembers which operation holds it."""
 
     def __init__(self) -> None:
         self._locks: dict[int, asyncio.Lock] = {}
         self._holders: dict[int, str] = {}
         self.on_hold: Callable[[int, str], Awaitable[None]] | None = None
-        """The callback that runs before each operation. It gets the guest's id and the purpose."""
+        """The callback that runs before each operation, with the guest's id and the operation's purpose."""
 
     @contextlib.asynccontextmanager
     async def exclusive(self, vmid: int, purpose: str) -> AsyncIterator[None]:

@@ -1,7 +1,8 @@
 """Runs an administrator's hook script for a guest, as root and with the arguments ``VMID PHASE``.
 
-The phases are ``pre-start`` (a failure prevents the start), ``post-start``, ``pre-stop`` (not if the guest
-shuts itself down) and ``post-stop``. The output of the script goes to the task's log.
+The phases are ``pre-start``, ``post-start``, ``pre-stop`` and ``post-stop``. If the script fails in
+``pre-start``, the guest is not started. ``pre-stop`` is skipped if the guest shuts itself down. The script's
+output goes to the callback ``say``, which usually writes it to the task's log.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ class Phase(Enum):
 
 
 async def run(storages: Storages, config: GuestConfig, phase: Phase, say: Say) -> None:
-    """Run the guest's hook script, if one is configured. Raises ``GuestError`` if it is missing or fails."""
+    """Run the guest's hook script, if it has one. Raises ``GuestError`` if the script is missing or fails."""
     if "hookscript" not in config.settings:
         return
     volume = VolumeId.parse(config.settings["hookscript"])

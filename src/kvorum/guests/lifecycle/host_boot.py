@@ -1,9 +1,11 @@
-"""Starts guests when their host boots, and shuts them down with it, for ``pve-guests.service``.
+"""Starts guests when their host boots, and shuts them down when it shuts down (``pve-guests.service``).
 
-The start waits for quorum, because only then is it known which guests belong to this node. While the start
-task runs, a marker file exists in /run. If the daemon is restarted, the new daemon finds the marker and
-continues the start. A reboot removes the marker. The shutdown changes no configuration and needs no quorum.
-It cancels a start that is still under way.
+The start task first waits for quorum, because only then does the node know which guests belong to it. While
+the task runs, a marker file exists in /run. If the daemon is restarted, the new daemon finds the marker and
+starts the remaining guests. A reboot removes the marker.
+
+The shutdown task cancels the start task if that is still running. Shutting down changes no
+configuration, and needs no quorum.
 """
 
 from __future__ import annotations
@@ -25,12 +27,12 @@ from kvorum.tasks import TaskRunner
 log = logging.getLogger(__name__)
 
 QUORUM_DEADLINE_S = 3600.0
-"""How long the start waits for quorum. After that, an administrator has to start the guests.
+"""How long a booting node waits for quorum. After that, an administrator has to start its guests.
 
 After a power failure, a cluster normally regains quorum within minutes.
 """
 DELAY = "startall-onboot-delay"
-"""The option in nodes/N/config that delays the start, in seconds."""
+"""The option in nodes/N/config that delays the start of guests at boot, in seconds."""
 LONGEST_DELAY_S = 300
 USER = "root@pam"
 
@@ -50,7 +52,10 @@ class HostGuests:
         self._tasks = tasks
         self._mark = mark
         self.settle = settle
-        """The callback that cleans up operations interrupted by a power failure, whose locks block starts."""
+        """The callback that cleans up after operations that a power failure has interrupted.
+
+        It runs before the guests are started, because a guest with a leftover lock can't start.
+        """
         self._ha = ha
         self._coming_up = ""
         """The UPID of the task that starts the guests, while it runs."""
@@ -63,7 +68,10 @@ class HostGuests:
             self.come_up()
 
     def leave(self) -> None:
-        """Note that the daemon is exiting, so that an unfinished start leaves its marker file in place."""
+        """Note that the daemon is exiting.
+
+        An unfinished start task then keeps its marker file, so the next daemon starts the remaining guests.
+        """
         self._leaving = True
 
     def come_up(self) -> str:
@@ -98,7 +106,7 @@ class HostGuests:
                 self._mark.unlink(missing_ok=True)
 
     async def _delay(self, said: TaskLog) -> None:
-        """Wait for the node's ``startall-onboot-delay``, and then for quorum if it was lost meanwhile."""
+        """Sleep for the node's ``startall-onboot-delay``. If quorum was lost meanwhile, wait for it again."""
         store = self._manager.store
         file = store.read(f"nodes/{store.node}/config")
         text = OptionsFile.parse(file.text if file else "").values.get(DELAY) or "0"

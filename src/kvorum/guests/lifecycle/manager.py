@@ -1,13 +1,15 @@
 """Manages the guests of this node: starts, stops and watches them, and publishes their status.
 
-``qemu.starter`` starts the QEMU of a guest, and ``status.records`` has the rows for the API.
+The manager uses ``qemu.starter`` to start a guest's QEMU, and ``status.records`` to report its status.
 
 Only one operation at a time may hold a guest's mutex (``exclusive``). A second operation waits for up to ten
-seconds, and is then refused with an error that names the first. QEMU continues to run if the daemon dies. The
-next daemon attaches to every running QEMU, using the ``RunRecord`` that was saved for it.
+seconds, and is then refused with an error that names the first.
 
-A guest is running as long as its QEMU process exists. The manager can show and stop such a guest even if its
-configuration is missing or QEMU does not answer.
+QEMU continues to run if the daemon dies. The next daemon attaches to every running QEMU, using the
+``RunRecord`` that was saved for it.
+
+A guest is running as long as its QEMU process exists. The manager can show and stop a running guest even if
+its configuration is missing or QEMU does not answer.
 """
 
 from __future__ import annotations
@@ -66,17 +68,17 @@ class GuestManager:
         self._follow: Callable[[RunningGuest], None] = lambda guest: None
 
     def on_crash(self, callback: Say) -> None:
-        """Set the callback for messages about crashed QEMUs, and about guests without a configuration."""
+        """Set the callback that gets a message when a QEMU crashes or runs without a configuration."""
         self._tell_crash = callback
 
     def on_adopt(self, callback: Callable[[RunningGuest], None]) -> None:
-        """Set the callback that is called with each guest whose QEMU the manager begins to manage."""
+        """Set the callback that ``adopt`` calls with each guest that it registers."""
         self._follow = callback
 
     def on_hold(self, callback: Callable[[int, str], Awaitable[None]]) -> None:
-        """Set the callback that runs before each operation on a guest. It gets the id and the purpose.
+        """Set the callback that runs before each operation, with the guest's id and the operation's purpose.
 
-        Readers of the guest's disks (``PointsInTime``) use this callback to release the disks first.
+        ``PointsInTime`` uses this callback to stop reading the guest's disks before the operation begins.
         """
         self._holds.on_hold = callback
 
@@ -182,7 +184,10 @@ class GuestManager:
             raise GuestError(stray_qemus.runs_there(vmid, node))
 
     def check_quorum_to_end(self, vmid: int, command: str) -> None:
-        """Like ``check_quorum``, with an error that tells how root can end the guest without quorum."""
+        """Raise ``NoQuorum`` if the cluster has no quorum.
+
+        The message says how root can still end the guest.
+        """
         try:
             self.check_quorum()
         except NoQuorum as error:
@@ -248,8 +253,8 @@ class GuestManager:
     ) -> None:  # fmt: skip
         """End the guest's QEMU at once. Does nothing if it is not running.
 
-        With ``without_quorum``, ignores missing quorum and the guest's lock, because nobody can remove a lock
-        without quorum. Raises ``GuestError`` if the guest runs on another node.
+        ``without_quorum`` skips the check for quorum. It also ignores the guest's lock, because nobody can
+        remove a lock without quorum. Raises ``GuestError`` if the guest runs on another node.
         """
         async with self.exclusive(vmid, "stop"):
             if not without_quorum:
@@ -297,7 +302,7 @@ class GuestManager:
             await self._gone(vmid)
 
     async def reset(self, vmid: int, *, skiplock: bool = False) -> None:
-        """Reset the guest, like with a reset button."""
+        """Reset the guest, as if its reset button had been pressed."""
         async with self.exclusive(vmid, "reset"):
             self.check_lock(vmid, skiplock)
             await self.need_running(vmid).monitor.execute("system_reset")
@@ -329,7 +334,10 @@ class GuestManager:
         self.tell()
 
     async def attach(self) -> list[RunningGuest]:
-        """Attach to all guests that an earlier daemon started. Returns those that wait for a migration."""
+        """Attach to all QEMUs that an earlier daemon started.
+
+        Returns the guests whose QEMU waits for an incoming migration.
+        """
         await asyncio.to_thread(self.starter.note_unrecorded)
         found = await asyncio.gather(*map(self._take_up, self.starter.files.vmids()))
         return [guest for guest in found if guest is not None and guest.record.incoming]
@@ -349,10 +357,10 @@ class GuestManager:
         return guest
 
     async def end_unless_begun(self, guest: RunningGuest) -> bool:
-        """Stop a guest's QEMU if an earlier daemon died while starting it, before the guest ever ran.
+        """Stop a QEMU whose start was interrupted by the death of an earlier daemon.
 
-        Returns whether QEMU was stopped. Call this only after QEMU has answered, so that ``guest.status`` is
-        valid.
+        Only a QEMU that has not yet begun to run its guest is stopped. Returns whether QEMU was stopped. Call
+        this only after QEMU has answered, so that ``guest.status`` is valid.
         """
         frozen = guest.config.flag("freeze")
         if guest.record.incoming or not (
@@ -374,14 +382,14 @@ class GuestManager:
         self._watchers.clear()
 
     async def publish_forever(self) -> None:
-        """Publish the records of this node's guests, at each interval and whenever a guest starts or ends."""
+        """Publish the status records of this node's guests, periodically and whenever ``tell`` is called."""
         while True:
             for vmid in self._running:
                 self.starter.files.shorten_output(vmid)
             await self._publisher.publish()
 
     def _leaves(self, vmid: int) -> bool:
-        """Returns whether a guest is migrating to another node, which will soon end its QEMU here."""
+        """Returns whether a guest is migrating to another node. If so, its QEMU here will end soon."""
         return self._holds.purpose(vmid).startswith("migrate to ")
 
     async def end(self, vmid: int, reason: str) -> None:
@@ -399,7 +407,10 @@ class GuestManager:
         self._publisher.on_change.append(callback)
 
     def _config_for_attach(self, vmid: int) -> GuestConfig:
-        """Returns the guest's configuration from any node. If it can't be read, returns an empty one."""
+        """Returns the guest's configuration, whichever node has it.
+
+        If the configuration is missing or unreadable, returns an empty one.
+        """
         with contextlib.suppress(KvorumError):
             if (file := self.registry.found(vmid)) is not None:
                 return GuestConfig.parse(vmid, file.text, file.path)
@@ -428,7 +439,7 @@ class GuestManager:
         if not guest.record.incoming and self.registry.owner(guest.vmid) == self.store.node:
             await hooks.run_gently(self.starter.storages, guest.config, Phase.POST_STOP, lambda text: None)
         if self._watchers.get(guest.vmid) is asyncio.current_task():
-            del self._watchers[guest.vmid]  # last, because the stopping operation waits for this task
+            del self._watchers[guest.vmid]  # do this last: ``_gone`` uses the entry to wait for this task
 
     async def _gone(self, vmid: int) -> None:
         """Wait until ``_watch`` has cleaned up after an ended guest."""

@@ -1,4 +1,4 @@
-"""Applies what waits for a guest's next start: pending changes, and new content for its cloud-init drive.
+"""Prepares a guest's start: applies its pending changes, and updates its cloud-init drive.
 
 The guest must be stopped, and the caller must hold ``GuestManager.exclusive`` for it.
 """
@@ -22,8 +22,10 @@ Say = Callable[[str], None]
 async def applied(registry: Registry, storages: Storages, config: GuestConfig, say: Say) -> GuestConfig:
     """Apply and save a guest's pending changes. Returns the new configuration.
 
-    A volume that is marked for destruction first becomes ``unused``, and is then removed if nothing else
-    needs it. Reports each fault in the configuration through ``say``. If a fault prevents the start, raises
+    If a pending change destroys a disk, its volume is first listed as ``unusedN``. The volume is then
+    removed, provided that no snapshot or guest needs it.
+
+    Reports each invalid setting through ``say``. If one of them prevents the start, raises
     ``GuestConfigError`` and writes nothing.
     """
     pending = config.pending

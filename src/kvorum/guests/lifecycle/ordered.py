@@ -1,4 +1,7 @@
-"""Starts and shuts down several guests of a node, in the order and with the delays of ``startup``."""
+"""Starts and shuts down several guests of a node.
+
+Their ``startup`` settings give the order and the delays.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ from kvorum.interface import TaskLog
 WORKERS = 4
 """The default number of guests that are started or shut down at the same time."""
 SHUTDOWN_TIMEOUT_S = 180
-"""The time limit for the shutdown of a guest that has no ``down`` setting."""
+"""The time limit for a guest's shutdown, if its ``startup`` setting has no ``down`` value."""
 One = Callable[[int, TaskLog], Awaitable[None]]
 
 
@@ -50,11 +53,13 @@ async def shut_down_in_order(
     force: bool = True,
     host_goes: bool = False,
 ) -> None:
-    """Shut down guests in reverse start order, each with a time limit of ``down`` or else ``timeout_s``.
+    """Shut down guests in reverse start order.
 
-    ``force`` stops a guest that is still running after its time limit. Set ``host_goes`` if the host is
-    shutting down. Locks and missing quorum are then ignored, and the shutdown of a guest that is busy with
-    another operation is retried until the guest's time limit has passed.
+    Each guest's time limit is the ``down`` value in its ``startup`` setting, or ``timeout_s`` if it has none.
+    If ``force`` is set, a guest that is still running after its time limit is stopped.
+
+    Set ``host_goes`` if the host is shutting down. Locks and missing quorum are then ignored. If a guest is
+    busy with another operation, its shutdown is then retried until its time limit has passed.
     """
 
     async def one(vmid: int, log: TaskLog) -> None:
@@ -118,7 +123,7 @@ def starts_at_boot(manager: GuestManager, vmid: int) -> bool:
 
 
 def _startup(manager: GuestManager, vmid: int) -> Startup:
-    """Returns a guest's place in the start order, or an empty one if its configuration can't be read."""
+    """Returns a guest's ``startup`` setting, or an empty setting if its configuration can't be read."""
     try:
         return manager.registry.config(vmid).startup
     except KvorumError:

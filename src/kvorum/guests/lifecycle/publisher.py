@@ -1,4 +1,4 @@
-"""Publishes the records of this node's guests to the cluster."""
+"""Publishes the status records of this node's guests to the cluster."""
 
 from __future__ import annotations
 
@@ -49,8 +49,8 @@ class Publisher:
             log.error("%s", text)
             self._tell_crash(text)
         with contextlib.suppress(KvorumError):
-            # This order keeps a guest under at least one key at all times while its configuration is
-            # being moved.
+            # Publish the strays first. If a guest's configuration has just been moved away, the guest then
+            # enters the list of strays before it leaves the other list, so it is never missing from both.
             compressed = node_versions(self._store).all_have(COMPRESSED_RECORDS)
             for key, records in ((stray_qemus.KEY, strays), (KEY, self._records.all())):
                 await self._store.publish(key, encode_records(records, compressed=compressed), TTL_S)

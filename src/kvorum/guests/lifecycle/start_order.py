@@ -1,8 +1,8 @@
-"""Computes the order in which a node starts and shuts down its guests, from their ``startup``. Pure.
+"""Computes the order in which a node starts and shuts down its guests. Pure.
 
-Guests with the same order form a group. Groups with lower numbers start first, and guests without a number
-last. After a group has started, the next one waits for the longest ``up`` delay of the started group. The
-shutdown is in reverse order.
+Guests with the same ``order`` number in their ``startup`` setting form a group. Groups with lower numbers
+start first, and guests without a number start last. After starting a group, the node waits for the longest
+``up`` delay in that group. The shutdown is in reverse order.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ class Group:
 
     vmids: tuple[int, ...]
     pause_s: int
-    """The delay between the start of these guests and the next group."""
+    """How long to wait after starting these guests, before starting the next group."""
 
 
 def groups(startups: Mapping[int, Startup]) -> list[Group]:

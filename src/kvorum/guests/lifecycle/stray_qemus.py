@@ -1,8 +1,8 @@
 """Prevents a guest from running twice, by checking which QEMUs the other nodes report.
 
-Each node publishes two lists. The one under ``statistics.KEY`` contains the guests whose configurations are
-on the node. The one under ``KEY`` contains the strays: guests that run on the node although their
-configuration was removed or moved by hand.
+Each node publishes two lists of guests. The list under ``statistics.KEY`` contains the guests whose
+configurations are on the node. The list under ``KEY`` contains the node's strays. A stray is a guest that
+still runs on the node although its configuration was removed, or moved away by hand.
 """
 
 from __future__ import annotations
@@ -17,9 +17,10 @@ from kvorum.guests.status.statistics import GuestRecord, read_records
 from kvorum.store import Store
 
 KEY = "guests-without-configuration"
-"""The key under which a node publishes the guests that it runs without their configuration.
+"""The key under which a node publishes its strays: the guests that run there without a configuration.
 
-The value is a MessagePack list of ``GuestRecord``, as for ``statistics.KEY``. Fields may only be added.
+The value is a MessagePack list of ``GuestRecord``, as for ``statistics.KEY``. Later versions may add fields,
+but must not change or remove any.
 """
 STRAY_AFTER_S = 3.0
 NEWS_S = 5.0
@@ -28,16 +29,19 @@ _LOOK_S = 0.1
 
 
 def read_strays(store: Store) -> Mapping[str, list[GuestRecord]]:
-    """Maps each node to the guests that it runs without their configuration. Skips invalid reports."""
+    """Returns the guests that run without a configuration, by node. Skips nodes whose list is invalid."""
     return read_records(store, key=KEY)
 
 
 class StrayNews:
-    """Reports a guest once when it has been running without its configuration for ``STRAY_AFTER_S``."""
+    """Decides when to report a guest that runs on this node without its configuration.
+
+    Each such guest is reported once, after it has been in this state for ``STRAY_AFTER_S``.
+    """
 
     def __init__(self) -> None:
         self._since: dict[int, float] = {}
-        """Maps each stray guest's id to the time when it was first seen, or to ``inf`` once reported."""
+        """The time when each stray guest was first seen, by id. A reported guest has ``inf`` instead."""
 
     def of(self, strays: Iterable[GuestRecord]) -> list[str]:
         """Returns an error message for each stray guest that is now due to be reported.
@@ -68,7 +72,11 @@ class StrayQemus:
         return ""
 
     async def check_none(self, vmid: int, besides: str = "") -> None:
-        """Raise ``GuestError`` if another node runs the guest. Waits up to ``NEWS_S`` for it to stop."""
+        """Raise ``GuestError`` if the guest runs on another node.
+
+        First waits up to ``NEWS_S``, in case the guest has just stopped and that node has not published this
+        yet.
+        """
         for _ in range(round(NEWS_S / _LOOK_S)):
             if not self.node_of(vmid, besides):
                 return

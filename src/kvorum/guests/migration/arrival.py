@@ -1,8 +1,9 @@
-"""Uses the store and the guest's QEMU to find out whether a migrating guest has arrived on this node.
+"""Finds out whether a migrating guest has arrived on this node, by asking the store and the guest's QEMU.
 
-The commit of a migration moves the configuration and removes its lock in one transaction. So if a
-configuration arrives with the lock, somebody else has moved it (an administrator or high availability), and
-its arrival proves nothing: the source may still run the guest, and the memory may be incomplete.
+The source commits a migration with one transaction, which moves the guest's configuration to this node and
+removes its lock ``migrate``. A configuration that arrives with the lock was therefore moved by somebody else:
+an administrator or high availability. In that case, the source may still run the guest, and the memory on
+this node may be incomplete.
 """
 
 from __future__ import annotations
@@ -37,7 +38,10 @@ class Ending(Enum):
     MOVED = auto()
     """The configuration is here but still locked, so somebody other than the source has moved it."""
     GIVEN_UP = auto()
-    """The source has cancelled the migration and removed the lock, possibly after its daemon restarted."""
+    """The source has cancelled the migration. It has kept the configuration and removed the lock.
+
+    The source also does this when its daemon restarts during a migration.
+    """
     GONE = auto()
     """The configuration is on a third node, or was removed."""
 
@@ -51,11 +55,11 @@ def ending_of(store: Store, vmid: int) -> Ending | None:
 
 
 async def decided(store: Store, vmid: int, source: str, *, locked: bool) -> Ending:
-    """Wait until the store shows how the migration has ended.
+    """Wait until the store shows how the migration has ended, and return that ending.
 
-    A missing lock normally means that the source has cancelled the migration. But this node's copy of the
-    store may show the lock with a delay. So unless ``locked`` is true, a missing lock counts only after this
-    function has seen the lock.
+    If the configuration is on the source and has no lock, the source has normally cancelled the migration.
+    But at the start of a migration, the lock may not have reached this node's copy of the store yet. So this
+    function first waits for the lock to appear. Set ``locked`` to skip that wait.
     """
     there, changed = config_path(source, vmid), asyncio.Event()
     move = _Move(there, config_path(store.node, vmid))
@@ -67,7 +71,7 @@ async def decided(store: Store, vmid: int, source: str, *, locked: bool) -> Endi
             found, file = ending_of(store, vmid), store.read(there)
             lock = "" if file is None else lock_of(file.text)
             if found is Ending.MOVED and store.membership.is_online(source):
-                found = None  # the source may run the guest; wait until it reports the result or is offline
+                found = None  # the source may still run the guest; wait until it calls or goes offline
             elif found is None and locked and lock != LOCK:
                 found = Ending.GONE if file is None else Ending.GIVEN_UP
             if found is not None:
@@ -113,7 +117,7 @@ async def _tell(changes: AsyncIterator[object], changed: asyncio.Event) -> None:
 
 
 async def is_whole(guest: RunningGuest) -> bool:
-    """Returns whether all of the guest's memory has arrived, after waiting up to ``ARRIVE_S`` for it."""
+    """Returns whether all of the guest's memory has arrived. Waits up to ``ARRIVE_S`` for the rest of it."""
     async with guest.monitor.listen("MIGRATION") as events:
         try:
             async with asyncio.timeout(ARRIVE_S):

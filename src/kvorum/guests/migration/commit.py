@@ -1,4 +1,7 @@
-"""Commits a migration by moving the guest's configuration, and resolves a commit with an unknown result."""
+"""Commits a migration by moving the guest's configuration to the target.
+
+If the store doesn't confirm the commit, ``settle`` finds out whether it has happened.
+"""
 
 from __future__ import annotations
 
@@ -18,10 +21,11 @@ SETTLE_PAUSE_S = 1.0
 async def move_configuration(
     store: Store, vmid: int, version: int, target: str, moved: Write, *, who: str
 ) -> None:
-    """Move a guest's configuration to the target in one transaction, if it still has ``version``.
+    """Move a guest's configuration to the target in one transaction.
 
-    ``moved`` is the operation that writes the configuration's new text on the target. Raises
-    ``OutcomeUnknown`` if the transaction may or may not have succeeded.
+    The transaction fails if the configuration's version is no longer ``version``. ``moved`` is the write that
+    gives the configuration its new text on the target. Raises ``OutcomeUnknown`` if the transaction may or
+    may not have succeeded.
     """
     source = config_path(store.node, vmid)
     operations: list[Operation] = [Rename(source, config_path(target, vmid)), moved]
@@ -37,10 +41,13 @@ async def move_configuration(
 
 
 async def settle(manager: GuestManager, vmid: int, version: int, target: str) -> None:
-    """Find out whether a commit with an unknown result has succeeded, and prevent it from succeeding later.
+    """Find out whether an unconfirmed commit has succeeded. If it hasn't, make sure that it never will.
 
-    Returns normally if the commit has succeeded. Raises ``MigrationFailed`` if it has not and never will, and
-    ``OutcomeUnknown`` if the store can't tell yet.
+    The commit requires the configuration to have ``version``. So this function blocks a delayed commit by
+    writing the configuration again, which changes its version.
+
+    Returns normally if the commit has succeeded. Raises ``MigrationFailed`` if the commit has failed for
+    good, and ``OutcomeUnknown`` if the store can't tell yet.
     """
     store = manager.store
     path = config_path(store.node, vmid)

@@ -1,6 +1,8 @@
-"""Provides copies of a guest's disks that the migration's target already has, so that only changes are sent.
+"""Defines the interface through which a migration uses replicated disks.
 
-``kvorum.replication`` registers the service ``Copies``. Without it, migrations send whole disks.
+If replication has already copied a guest's disks to the target, the migration sends only the changes.
+``kvorum.replication`` implements and registers the service ``Copies``. Without this service, migrations send
+whole disks.
 """
 
 from __future__ import annotations
@@ -15,7 +17,7 @@ from kvorum.interface import TaskLog
 
 @dataclass(frozen=True, slots=True)
 class Copy:
-    """The copies of one guest's disks on the target."""
+    """The replicated copies of one guest's disks on the target of a migration."""
 
     job: str
     """The replication job that maintains the copies."""
@@ -24,27 +26,34 @@ class Copy:
     record: str
     """The name of the dirty bitmap that records the guest's writes since the copies were updated."""
     uses: int
-    """How many operations had used the guest's disks before the copies were renewed."""
+    """The number of operations that had used the guest's disks before the copies were updated.
+
+    ``Copies.is_current`` compares it with the current number, to notice changes to a stopped guest's disks.
+    """
 
 
 class Copies(ABC):
-    """The copies of this node's guests on other nodes."""
+    """The replicated copies that other nodes have of this node's guests."""
 
     @abstractmethod
     async def renew(self, vmid: int, target: str, log: TaskLog) -> Copy | None:
-        """Update the copy on ``target``. Returns ``None`` if that node has none, or if the update fails."""
+        """Replicate the guest's latest changes to the node ``target``, and return the updated copy.
+
+        Returns ``None`` if that node has no copy of the guest, or if the update fails.
+        """
 
     @abstractmethod
     async def is_current(self, vmid: int, copy: Copy) -> bool:
-        """Returns whether the copy is usable: it differs from the disks only in blocks of the dirty bitmap.
+        """Returns whether the migration can use the copy and send only the changes.
 
-        The caller has exclusive access to the guest. The result is false if another operation has changed the
-        disks since the copy was renewed, and QEMU has not recorded that.
+        The copy is usable if the dirty bitmap covers every change to the disks since ``renew``. It is
+        unusable if another operation has changed the disks without QEMU recording it. The caller must hold
+        ``GuestManager.exclusive`` for the guest.
         """
 
     @abstractmethod
     async def keep(self, config: GuestConfig, copy: Copy) -> None:
-        """Keep the disks that a migrated guest has left on this node, as the guest's new replica.
+        """Turn the disks that a migrated guest has left on this node into the guest's new replica.
 
         Raises ``KvorumError`` if the disks can't be kept. The caller may then remove them.
         """

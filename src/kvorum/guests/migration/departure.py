@@ -27,9 +27,9 @@ def end_soon(manager: GuestManager, vmid: int, target: str) -> None:
 
 
 async def until_gone(manager: GuestManager, vmid: int) -> None:
-    """Wait until the QEMU that a guest left behind on this node has exited, so that it can migrate back.
+    """End the old QEMU of a guest that has just migrated away from this node, and wait until it has exited.
 
-    Raises ``GuestError`` if QEMU does not exit.
+    The guest can't migrate back while its old QEMU exists. Raises ``GuestError`` if QEMU does not exit.
     """
     guest = manager.running(vmid)
     if guest is not None and guest.end_reason:

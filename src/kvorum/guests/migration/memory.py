@@ -1,7 +1,8 @@
-"""Controls the source's QEMU: sends memory and disks while the guest runs, then does the switchover.
+"""Controls the source's QEMU during a migration.
 
-The behaviour is described in QEMU's docs/devel/migration and its QMP reference (QEMU 7.2 to 10). QEMU sends
-no events about its progress, so this module polls the progress once per second.
+QEMU sends memory and disks while the guest runs. Then comes the switchover, in which QEMU pauses the guest
+and sends the rest. This behaviour is described in QEMU's docs/devel/migration and its QMP reference (QEMU 7.2
+to 10). QEMU sends no events about its progress, so this module polls the progress once per second.
 """
 
 from __future__ import annotations
@@ -49,7 +50,7 @@ class Memory:
     ) -> None:
         """Set QEMU's parameters for the transfer.
 
-        With ``pauses``, QEMU waits before the switchover, and ``finish`` sends the last part of the memory.
+        If ``pauses`` is set, QEMU holds back the last part of the memory until ``finish`` is called.
         """
         capabilities = {
             "events": True,
@@ -73,8 +74,9 @@ class Memory:
     async def send(self, address: str, port: int) -> None:
         """Send memory while the guest runs, then pause the guest.
 
-        Also sends the last part of the memory, unless ``set_up`` was called with ``pauses``; in that case,
-        ``finish`` sends it. Raises ``MigrationFailed`` if QEMU fails, or if there is no progress for 30 s.
+        If ``set_up`` was called with ``pauses``, the caller must send the last part of the memory with
+        ``finish``. Otherwise this method sends that part too. Raises ``MigrationFailed`` if QEMU fails, or if
+        there is no progress for 30 s.
         """
         monitor = self._monitor
         host = f"[{address}]" if ":" in address else address
@@ -108,7 +110,7 @@ class Memory:
         self.downtime_ms = round((time.monotonic() - self._stopped_at) * 1000) if self._stopped_at else 0
 
     def standstill(self, ended_at: Sequence[tuple[Do, float]]) -> str:
-        """Returns how long each step took after the guest was paused, in milliseconds."""
+        """Returns a log line that breaks the guest's downtime down by step, in milliseconds."""
         parts, before = [], self._stopped_at
         for step, end in ended_at:
             if before and end > before and step is not Do.STOP_SOURCE:
@@ -179,7 +181,7 @@ def _drive(job: str) -> str:
 
 
 def nbd_targets(answer: Answer, keys: Sequence[str]) -> dict[str, dict[str, object]]:
-    """Maps each disk's key to the options of a block node that connects to the target's NBD export."""
+    """Returns, for each disk key, the ``blockdev-add`` options that connect to the disk's NBD export."""
     server = {"type": "inet", "host": answer.address, "port": str(answer.disk_port)}
     return {
         key: {
@@ -200,10 +202,11 @@ async def mirror_disks(
     log: TaskLog,
     rate_kib_s: int,
 ) -> None:
-    """Start mirroring disks to block nodes (NBD exports or files), and wait until they are in sync.
+    """Start a mirror job for each disk, and wait until all copies are in sync.
 
-    The mirror jobs keep running, so that later writes reach the copies too. Raises ``MigrationFailed`` if a
-    copy fails.
+    ``targets`` maps each disk's key to the ``blockdev-add`` options of its copy, which is an NBD export or a
+    file. The mirror jobs keep running, so that later writes reach the copies too. Raises ``MigrationFailed``
+    if a job fails.
     """
     keys = list(targets)
     if {_job(key) for key in keys} & (await block_nodes.present(monitor)).keys():
@@ -225,7 +228,7 @@ async def mirror_disks(
                 alive()
                 stall = _tell_disks(await monitor.execute("query-block-jobs"), log, stall)
                 continue
-            if event.name == "BLOCK_JOB_COMPLETED":  # BLOCK_JOB_ERROR comes first, but has no reason
+            if event.name == "BLOCK_JOB_COMPLETED":  # BLOCK_JOB_ERROR comes first, but names no cause
                 drive, why = _drive(event.data["device"]), event.data.get("error", "I/O error")
                 raise MigrationFailed(f"copying {drive} failed: {why}")
             waiting.discard(event.data["device"])
@@ -263,11 +266,10 @@ async def open_copies(monitor: Monitor, targets: Mapping[str, Mapping[str, objec
 
 
 async def send_changes(monitor: Monitor, keys: Collection[str], record: str) -> None:
-    """Send the blocks marked in each disk's dirty bitmap ``record``, while the guest is paused.
+    """Send the changed blocks of each replicated disk to the target, while the guest is paused.
 
-    Keeps the bitmaps.
-
-    Raises ``MigrationFailed``.
+    ``record`` is the name of the dirty bitmap that marks these blocks on each disk. The bitmaps are not
+    cleared. Raises ``MigrationFailed``.
     """
     waiting = {_job(key) for key in keys}
     async with monitor.listen("BLOCK_JOB_COMPLETED") as events:
@@ -286,16 +288,17 @@ async def send_changes(monitor: Monitor, keys: Collection[str], record: str) -> 
 
 
 async def let_go_of_target(monitor: Monitor, keys: Sequence[str], *, memory: bool = False) -> None:
-    """Close the NBD connections, so that no guest write waits for a target that is gone.
+    """Close the NBD connections to the target, so that the guest's writes can't hang if the target is gone.
 
-    With ``memory``, also ends the transfer of the memory. Call this before sending any other command, because
-    cancelling a job that still waits for the target blocks QEMU's main loop.
+    If ``memory`` is set, also closes the connection that carries the memory. Call this before sending any
+    other command to QEMU. Cancelling a block job would block QEMU's main loop while the job still waits for
+    the target.
     """
     await yank.break_off(monitor, {_job(key) for key in keys}, migration=memory)
 
 
 async def give_up_disks(monitor: Monitor, keys: Sequence[str]) -> None:
-    """Cancel the block jobs that copy these disks, even if they wait for a target that is gone.
+    """Cancel the block jobs that copy the disks in ``keys``. This works even if the target is gone.
 
     Raises ``QmpError`` if QEMU does not answer. The next migration cancels any job that is left.
     """

@@ -1,4 +1,7 @@
-"""Selects the target's address for a migration's memory and disks. Pure, except for ``own_addresses``."""
+"""Selects the address at which the target receives a migration's memory and disks.
+
+Pure, except for ``own_addresses``.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ def own_addresses() -> list[str]:
 
 
 def within(network: str, addresses: Iterable[str]) -> list[str]:
-    """Returns the addresses in a network (CIDR), each once."""
+    """Returns those of ``addresses`` that are in ``network`` (CIDR), without duplicates."""
     wanted = ipaddress.ip_network(network, strict=False)
     return [str(each) for each in sorted({*map(ipaddress.ip_address, addresses)}, key=str) if each in wanted]
 

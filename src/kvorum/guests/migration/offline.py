@@ -1,6 +1,7 @@
-"""Copies disks that no QEMU on this node has open: those of stopped guests, and unused volumes.
+"""Copies a stopped guest's disks, or a running guest's unused volumes, to the target of a migration.
 
-qemu-img copies them to the target's NBD exports, encrypted with the migration's TLS key.
+No QEMU on this node has these volumes open, so qemu-img copies them. It writes to the target's NBD exports,
+and encrypts the data with the migration's TLS key.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ async def copy_disks(
     log: TaskLog,
     rate_kib_s: int,
 ) -> None:
-    """Copy these disks. Raises ``StorageError``. A cancellation ends the copy."""
+    """Copy the disks in ``keys`` to the target. Raises ``StorageError``. A cancellation ends the copy."""
     credentials = secret.option(key_folder, "client")
     for disk in request.disks:
         if disk.key not in keys:

@@ -15,7 +15,10 @@ class MigrationOptions:
     online: bool
     with_local_disks: bool = False
     storages: Mapping[str, str] | None = None
-    """Maps this node's storages to the target's. The key ``*`` matches every local storage not listed."""
+    """Maps each storage on this node to the storage that receives its disks on the target.
+
+    The key ``*`` stands for all local storages that have no entry of their own.
+    """
     rate_kib_s: int = 0
     secure: bool = True
     """Whether the memory is encrypted by TLS."""
@@ -24,10 +27,13 @@ class MigrationOptions:
     who: str = ""
 
     def storage(self, here: str, *, shared: bool = False) -> str:
-        """Returns the target's storage for the storage ``here``."""
+        """Returns the storage on the target that receives the disks from this node's storage ``here``."""
         return target_storage(self.storages or {}, here, shared=shared)
 
 
 def target_storage(storages: Mapping[str, str], here: str, *, shared: bool) -> str:
-    """Returns the target's storage for ``here``. ``storages`` is like ``MigrationOptions.storages``."""
+    """Returns the storage on the target that receives the disks from this node's storage ``here``.
+
+    ``storages`` is a mapping like ``MigrationOptions.storages``.
+    """
     return storages.get(here, here if shared else storages.get("*", here))

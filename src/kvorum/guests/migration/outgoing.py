@@ -1,4 +1,4 @@
-"""Checks whether a guest can leave this node, and builds the request to the target of its migration."""
+"""Checks whether a guest can migrate away from this node, and builds the request for the target."""
 
 from __future__ import annotations
 
@@ -25,7 +25,10 @@ from kvorum.storage import Storages
 SIZE_DEADLINE_S = 60.0
 MOST_NAMED = 3
 MULTIFD_FROM_MIB = 8192
-"""The minimum memory size for multifd. A smaller transfer is over before more channels would help."""
+"""A guest with at least this much memory is sent over several connections at once (QEMU's multifd).
+
+A smaller guest is transferred so quickly that more connections wouldn't help.
+"""
 
 
 class Outgoing:
@@ -37,7 +40,7 @@ class Outgoing:
         self._options = options
 
     async def check(self, config: GuestConfig, request: Request) -> None:
-        """Raise ``GuestError`` if a part of the guest can't leave this node. Changes nothing."""
+        """Raise ``GuestError`` if a disk, snapshot or device ties the guest to this node. Changes nothing."""
         options = self._options
         check_own(config, f"can't migrate VM {options.vmid}", self._is_copied)
         local = [d.volid for d in request.disks if not d.shared and not is_cloudinit(Disk.parse(d.volid))]
@@ -72,7 +75,7 @@ class Outgoing:
             )
 
     async def _check_nothing_rests_on_it(self, request: Request) -> None:
-        """Raise ``GuestError`` if linked clones need a template's disk that is only on this node."""
+        """Raise ``GuestError`` if the template has a local disk on which linked clones depend."""
         for disk in request.disks:
             volume = VolumeId.parse(disk.volid)
             if disk.shared or not (clones := await self._storages.of(volume).clones(volume)):
@@ -147,7 +150,11 @@ class Outgoing:
         return self._options.storage(volume.storage, shared=self._storages.of(volume).capabilities.shared)
 
     def _goes_over(self, volume: VolumeId, disk: Disk) -> bool:
-        """Returns whether a volume must be copied because the target can't use it. CDs are never copied."""
+        """Returns whether the target needs a volume of its own in place of ``volume``.
+
+        This is false for a volume that stays on its shared storage. It is also false for CDs, except for
+        cloud-init drives.
+        """
         capabilities = self._storages.of(volume).capabilities
         seen = capabilities.shared and self._target_storage(volume) == volume.storage
         return not seen and (not disk.is_cdrom or is_cloudinit(disk))
@@ -159,7 +166,7 @@ class Outgoing:
         return self._goes_over(each.volume, each.disk)
 
     def leaving(self, request: Request) -> list[VolumeId]:
-        """Returns the guest's own volumes on this node that are removed after the migration."""
+        """Returns the guest's own volumes that must be removed from this node after the migration."""
         there = [VolumeId.parse(disk.volid) for disk in request.disks if not disk.shared]
         return [volume for volume in there if owner(volume) == self._options.vmid]
 

@@ -83,7 +83,10 @@ class Preparation:
         return "", state.status.avail
 
     async def make_disks(self, session: Session) -> None:
-        """Create a volume for each disk that will be copied. Records each volume on disk beforehand."""
+        """Create a volume for each disk that will be copied.
+
+        Each volume's id is written to the migration's on-disk record before the volume is created.
+        """
         request = session.request
         for disk in request.disks:
             if disk.key in request.copies:
@@ -101,7 +104,7 @@ class Preparation:
 
         vmid = session.request.vmid
         volume = VolumeId.parse(disk.volid)
-        if is_cloudinit(Disk(disk.volid, {})):  # generated again here, so an existing one can be replaced
+        if is_cloudinit(Disk(disk.volid, {})):  # this drive is generated, so an old one can be replaced
             return await CloudInit(self._storages).allocate(vmid, disk.storage, reserving, volume)
         kind = self._storages.get(disk.storage)
         name = volume.name.rpartition("/")[2]
@@ -177,7 +180,7 @@ class Preparation:
         await self._manager.starter.add_drive(guest, key, disk, drive)
 
     async def _export_disks(self, session: Session, address: str) -> int:
-        """Serve the new disks by NBD with the migration's TLS key. Returns the port."""
+        """Export the volumes that receive the guest's disks over NBD with TLS. Returns the port."""
         assert session.guest is not None
         monitor = session.guest.monitor
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
@@ -203,7 +206,7 @@ class Preparation:
     def _address(self, request: Request) -> str:
         if request.network:
             found = network.within(request.network, network.own_addresses())
-            if len(found) != 1:  # the node had exactly one when the request was checked
+            if len(found) != 1:  # the node's addresses have changed since the request was checked
                 raise GuestError(network.problem(request.network, found, self._manager.store.node))
             return found[0]
         store = self._manager.store

@@ -1,8 +1,8 @@
-"""Cleans up after migrations from this node that a restart of the daemon has interrupted.
+"""Cleans up on the source after a restart of the daemon has interrupted a migration.
 
 The source's QEMU is ended only if the guest has certainly left: all its memory was sent, and the store shows
-the migration's commit. A configuration that was moved by hand doesn't count as a commit; it can be recognized
-because it still has the migration's lock.
+the migration's commit. Moving the configuration by hand doesn't count as a commit. A configuration that was
+moved by hand can be recognized because it still has the lock ``migrate``.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ _UNDER_WAY = frozenset({"setup", "active", "pre-switchover", "device", "cancelli
 async def recover_stopped(manager: GuestManager) -> None:
     """Unlock stopped guests whose migration from this node was interrupted.
 
-    Either the migration was offline, or the guest's QEMU ended when the node went down. If a commit is still
-    under way, the store accepts either the commit or the unlock, never both. A waiting target sees that the
-    lock is gone and ends its side of the migration.
+    Such a guest either was stopped all along, or lost its QEMU when the node went down. If the migration's
+    commit is still under way, the store accepts either the commit or the unlock, never both. If the target is
+    still waiting, it sees that the lock is gone and ends its side of the migration.
     """
     store, registry = manager.store, manager.registry
     async for membership in store.watch_membership():
@@ -58,9 +58,9 @@ async def recover_stopped(manager: GuestManager) -> None:
 async def recover_source(manager: GuestManager, guest: RunningGuest) -> None:
     """Clean up after the interrupted migration of a running guest.
 
-    If all of the guest's memory was sent, the target may be running the guest. In that case, the guest is
-    resumed on this node only if the commit has not happened, and ``commit.settle`` has made sure that it
-    can't happen later.
+    If all of the guest's memory was sent, the target may already be running the guest. So before the guest is
+    resumed on this node, ``commit.settle`` makes sure that the commit has not happened and can't happen
+    later. If the commit has happened, the guest's QEMU on this node is ended instead.
     """
     vmid, registry = guest.vmid, manager.registry
     owner, file = registry.owner(vmid), registry.found(vmid)
@@ -91,7 +91,7 @@ async def recover_source(manager: GuestManager, guest: RunningGuest) -> None:
 
 
 async def _stop_sending(guest: RunningGuest) -> None:
-    """Cancel the transfer of memory and the copies of disks."""
+    """Cancel the transfer of the memory, and the block jobs that copy disks."""
     status = (await guest.monitor.execute("query-migrate")).get("status", "none")
     if status in _UNDER_WAY:
         await guest.monitor.execute("migrate_cancel")

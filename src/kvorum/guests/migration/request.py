@@ -1,4 +1,7 @@
-"""Defines the messages between the source and the target of a migration, and checks requests. Pure."""
+"""Defines the messages that the source and the target of a migration exchange. Pure.
+
+``problems`` checks whether the target can accept a request.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +37,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     token: str
     """The token that identifies this migration. The source's later calls must include it."""
     config: str
-    """The text of the configuration at the source."""
+    """The text of the guest's configuration on the source, as prepared by ``with_what_waits``."""
     online: bool
     running: bool = True
     """Whether the guest is running. A paused guest stays paused at the target."""
@@ -58,9 +61,10 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def with_what_waits(config: GuestConfig) -> GuestConfig:
-    """Returns the configuration for the target, with volumes of pending changes added as ``unusedN``.
+    """Returns the configuration to send to the target, with an ``unusedN`` entry for each pending volume.
 
-    This way the volumes are copied even if the target runs an older version that ignores pending changes.
+    A pending volume is one that only a pending change names. A target with an older version of Kvorum ignores
+    pending changes, so without these entries it would not receive the volumes.
     """
     there = {disk.file for disk in (*config.disks.values(), *config.unused.values())}
     for each in named(config):
@@ -82,7 +86,7 @@ def moved_text(request: Request, text: str, made: Mapping[str, str]) -> str:
 
 
 def copied(request: Request) -> list[str]:
-    """Returns the keys of the drives that are copied completely."""
+    """Returns the keys of the drives whose whole content must be copied to the target."""
     return [
         disk.key
         for disk in request.disks
@@ -93,12 +97,12 @@ def copied(request: Request) -> list[str]:
 
 
 def plugged(request: Request) -> list[str]:
-    """Returns the keys of the copied drives that the guest's QEMU has open: all except ``unusedN``."""
+    """Returns the keys from ``copied`` that are attached to the guest, which means all except ``unusedN``."""
     return [key for key in copied(request) if not key.startswith("unused")]
 
 
 def beside(request: Request) -> list[str]:
-    """Returns the keys of the copied ``unusedN`` volumes, which the guest's QEMU does not have open."""
+    """Returns the ``unusedN`` keys from ``copied``. The guest's QEMU does not have these volumes open."""
     return [key for key in copied(request) if key.startswith("unused")]
 
 
@@ -124,7 +128,10 @@ class TargetFacts(msgspec.Struct, frozen=True, kw_only=True):
     """Maps each requested storage to its error message, which is empty if the storage works."""
     free_bytes: Mapping[str, int]
     missing: Collection[str] = ()
-    """The volumes that the migration won't copy and that the target can't find, such as a local ISO image."""
+    """The volumes that the guest needs but the target can't find, such as an ISO image on the source only.
+
+    Volumes that the migration copies are not listed.
+    """
     unshared: Collection[str] = ()
     """Storages that are not shared between the nodes."""
     bridges: Collection[str]
@@ -174,7 +181,7 @@ def problems(request: Request, facts: TargetFacts) -> list[str]:
 
 
 def _not_seen(request: Request, facts: TargetFacts, volid: str) -> str:
-    """Returns why a volume that is not copied is missing on the target, and what to do."""
+    """Returns the error message for a volume in ``TargetFacts.missing``, with advice on what to do."""
     key = next((disk.key for disk in request.disks if disk.volid == volid), "")
     storage = volid.partition(":")[0]
     if storage in facts.unshared:

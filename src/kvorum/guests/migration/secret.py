@@ -1,7 +1,7 @@
 """Manages the TLS key of one migration. The source creates it, and both QEMUs use it.
 
-QEMU reads the key from a directory (``tls-creds-psk``, file ``keys.psk``) that only the guest's uid can
-access. The directory is removed after the migration.
+QEMU's object ``tls-creds-psk`` reads the key from the file ``keys.psk``. Only the guest's uid can access the
+directory with this file. The directory is removed after the migration.
 """
 
 from __future__ import annotations
@@ -18,9 +18,10 @@ from kvorum.guests.qemu.qmp import Monitor
 
 OBJECT = "migration-tls"
 CIPHERS = "NORMAL:-CHACHA20-POLY1305"
-"""The GnuTLS priority string. It disables ChaCha20, because processors have instructions for AES.
+"""The GnuTLS priority string. It disables ChaCha20, so that TLS uses AES.
 
-By default, GnuTLS prefers ChaCha20 to AES-128 for pre-shared keys.
+Processors have special instructions for AES. But with pre-shared keys, GnuTLS by default prefers ChaCha20 to
+AES-128.
 """
 _USER = "qemu"
 _GROUP = """\
@@ -33,7 +34,10 @@ YdEIqUuyyOP7uWrat2DX9GgdT0Kj3jlN9K5W7edjcrsZCwenyO4KbXCeAvzhzffi
 ssbzSibBsu/6iGtCOGEoXJf//////////wIBAg==
 -----END DH PARAMETERS-----
 """
-"""The Diffie-Hellman group ffdhe2048 (RFC 7919). Otherwise each server spends up to 2 s computing a group."""
+"""The Diffie-Hellman group ffdhe2048 (RFC 7919).
+
+Without a predefined group, each TLS server would spend up to 2 s computing its own.
+"""
 
 
 def new_key() -> str:
@@ -67,7 +71,7 @@ def remove(path: Path) -> None:
 
 
 async def add(monitor: Monitor, path: Path, endpoint: str) -> None:
-    """Add the credentials to a QEMU. ``endpoint`` is ``server`` or ``client``."""
+    """Load the TLS key in the directory ``path`` into a QEMU. ``endpoint`` is ``server`` or ``client``."""
     credentials = {"qom-type": "tls-creds-psk", "id": OBJECT, "dir": str(path), "endpoint": endpoint}
     user = {"username": _USER} if endpoint == "client" else {}
     wanted = {**credentials, "priority": CIPHERS, **user}

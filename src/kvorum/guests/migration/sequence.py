@@ -1,12 +1,13 @@
 """Decides the order of a migration's steps, and what to undo if one fails. Pure.
 
-The commit moves the configuration in the store. It is one compare-and-set transaction that requires exactly
-the version that the source has locked. ``step`` keeps these invariants after every failure:
+The decisive step is the commit, a store transaction that moves the guest's configuration to the target. It
+succeeds only if the configuration is unchanged since the source locked it (compare-and-set). ``step`` keeps
+these invariants after every failure:
 
-1. The target resumes the guest only after the commit is acknowledged.
+1. The target resumes the guest only after the store has acknowledged the commit.
 2. The source resumes the guest only if the commit has certainly not happened and never will.
-3. If the result of the commit is unknown, the source first determines it, however long that takes. It sends a
-   second transaction that competes for the same version.
+3. If the result of the commit is unknown, the source first finds it out, however long that takes. To do so,
+   it sends a second transaction that requires the same version of the configuration. Only one can succeed.
 4. After the commit, nothing is undone, because the guest belongs to the target.
 """
 
@@ -80,9 +81,10 @@ class State:
 def begin(*, online: bool, local_disks: bool) -> State:
     """Returns the initial state, with the steps of one migration.
 
-    With local disks, QEMU waits before it sends the last of the memory, because the last disk changes must be
-    sent first. The source's QEMU must also exit before the local disks are removed. Without local disks, the
-    source's QEMU exits in the background after the migration (``departure``).
+    A running guest with local disks needs additional steps. Its QEMU holds back the last part of the memory
+    until the last disk changes have been sent. After the commit, that QEMU must exit before the local disks
+    can be removed. Without local disks, the source's QEMU exits in the background after the migration (see
+    ``departure``).
     """
     steps: list[Do] = [Do.CHECK, Do.LOCK]
     if online:

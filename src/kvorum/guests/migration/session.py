@@ -17,8 +17,8 @@ from kvorum.guests.qemu.nic.announce import Announcer
 Arriving: TypeAlias = tuple[Request, dict[str, str]]
 """The on-disk record of an incoming migration.
 
-It contains the request without its TLS key, and a mapping from disk keys to the volumes on this node. Later
-versions of Kvorum must be able to read this format.
+It is a pair: the request without its TLS key, and the id of each disk's volume on this node. Later versions
+of Kvorum must be able to read this format.
 """
 
 
@@ -38,6 +38,6 @@ class Session:
     resuming: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def remember(self) -> None:
-        """Record the created volumes on disk, so that they can be removed even after a reboot. Blocks."""
+        """Save the session on disk, so that its volumes can be removed even after a reboot. Blocks."""
         request = msgspec.structs.replace(self.request, key="")
         self.intent.write((request, {key: str(volume) for key, volume in self.volumes.items()}))

@@ -2,9 +2,9 @@
 
 The module ``target_node`` calls the target, ``memory`` controls QEMU, and ``commit`` moves the configuration.
 
-If the user cancels a migration, it is undone as after a failure. However, a cancellation never interrupts a
-step during which the guest is paused. These steps take only milliseconds, unless the result of the commit is
-unknown.
+If the user cancels a migration, it is undone as after a failure. However, the final steps, during which the
+guest is paused, can't be cancelled (``_WHILE_PAUSED``). They normally take only milliseconds. They take
+longer if the source has to find out whether the commit has succeeded.
 """
 
 from __future__ import annotations
@@ -100,7 +100,7 @@ class Migration:
         self._request = self._outgoing.request(self._guest, self._token)
 
     async def run(self) -> None:
-        """Migrate the guest. Raises ``MigrationFailed``, which says why and on which node the guest stays."""
+        """Migrate the guest. If it stays on this node, raises ``MigrationFailed`` with the reason."""
         cancelled = False
         vmid = self._options.vmid
         commit = config_path(self._options.target, vmid)
@@ -108,7 +108,7 @@ class Migration:
             self._known = await self._s.copies.renew(vmid, self._options.target, self._log)
         async with self._manager.exclusive(vmid, f"migrate to {self._options.target}"):
             if self._manager.running(vmid) is self._guest:  # otherwise ``check`` refuses
-                self._request = self._outgoing.request(self._guest, self._token)  # it may have changed
+                self._request = self._outgoing.request(self._guest, self._token)  # settings may have changed
             local = any(not disk.shared for disk in self._request.disks)
             state = begin(online=self._request.online, local_disks=local)
             moving = self._outgoing.leaving(self._request)
@@ -135,7 +135,10 @@ class Migration:
             )
 
     async def _use_copy(self) -> None:
-        """Add the target's replicated disks to the request, unless the disks have unrecorded changes."""
+        """Add the target's replicated disks to the request, so that only their changes are sent.
+
+        If the replicated disks are no longer usable (``Copies.is_current``), whole disks are sent instead.
+        """
         if self._known is None or self._s.copies is None:
             return
         if not await self._s.copies.is_current(self._options.vmid, self._known):
@@ -356,7 +359,7 @@ class Migration:
         )  # fmt: skip
 
     def _moved(self) -> Write:
-        """Returns the operation that writes the target's configuration."""
+        """Returns the store operation that writes the guest's configuration on the target."""
         text = moved_text(self._request, self._text, self._answer.volumes if self._answer else {})
         return Write.of(config_path(self._options.target, self._options.vmid), text)
 

@@ -1,9 +1,12 @@
 """Accepts migrating guests at the target, and decides whether to resume or discard each one.
 
-The guest's configuration in the store decides (see ``arrival``). As soon as the store shows the source's
-commit, the guest is resumed here. A later ``resume`` call from the source only waits until the guest runs. If
-the source gives up and keeps the guest, everything created here is removed. A guest that belongs to this node
-but whose memory is incomplete is never resumed: its QEMU is ended, its disks are kept, and it boots again.
+The decision depends on what happens to the guest's configuration in the store (see ``arrival``):
+
+- If the source commits the migration, the guest is resumed here at once. The source's ``resume`` call usually
+  comes later, and then only waits until the guest runs.
+- If the source cancels the migration and keeps the guest, everything that was created here is removed.
+- If the configuration arrives but the memory is incomplete, the guest is never resumed. Its QEMU is ended,
+  its disks are kept, and it boots again.
 """
 
 from __future__ import annotations
@@ -39,16 +42,21 @@ from kvorum.store import Expect, Write
 log = logging.getLogger(__name__)
 
 STORE_GRACE_S = 0.5
-"""How long to wait for a call from the source if the store doesn't show who has moved the configuration."""
-ORPHAN_S = 180.0
-"""The interval between checks whether a migration's source is gone. It is longer than a commit takes.
+"""How long to wait for the source's ``resume`` call after the configuration has arrived on this node.
 
-If two checks in a row find that the source is gone, the QEMU that waits for the guest is ended.
+The wait is needed when the store doesn't show whether the source or somebody else has moved the
+configuration.
+"""
+ORPHAN_S = 180.0
+"""The interval at which the target checks whether the source has abandoned a migration.
+
+If two checks in a row find the migration abandoned, the target ends the QEMU that waits for the guest. The
+interval is longer than a commit takes.
 """
 
 
 class Incomplete(GuestError):
-    """A guest can't run here, because a part of its memory is missing."""
+    """The guest can't be resumed on this node, because part of its memory has not arrived."""
 
 
 class Incoming:
@@ -87,7 +95,7 @@ class Incoming:
         return answer
 
     async def resume(self, vmid: int, token: str) -> None:
-        """Resume the guest after the source has committed. Returns as soon as it runs.
+        """Resume the guest after the source has committed the migration. Returns as soon as the guest runs.
 
         The clean-up continues in the background. Raises ``GuestError``.
         """
@@ -96,7 +104,7 @@ class Incoming:
         await self._resume(self._session(vmid, token), sent=True)
 
     async def abort(self, vmid: int, token: str) -> None:
-        """Remove the QEMU and volumes of a cancelled migration. Does nothing if it has already ended."""
+        """Remove the QEMU and the volumes of a cancelled migration. Does nothing if the migration is over."""
         session = self._sessions.get(vmid)
         if session is not None and session.request.token == token and not session.resumed:
             await self._take_back(session, source_has_it=True)
@@ -150,7 +158,8 @@ class Incoming:
     async def _let_run(self, session: Session, *, sent: bool) -> bool:
         """Resume the guest after the commit. Returns ``False`` if another call has already resumed it.
 
-        Concurrent calls wait for the first. ``sent`` says that the source has certainly sent all memory.
+        If several calls overlap, the later ones wait for the first. Set ``sent`` if the source has certainly
+        sent all memory.
         """
         async with session.resuming:
             if session.resumed:
@@ -188,7 +197,7 @@ class Incoming:
         """Clean up after the guest has arrived. Other operations on the guest wait for the clean-up."""
         vmid = session.request.vmid
         async with contextlib.AsyncExitStack() as held:
-            with contextlib.suppress(GuestLocked):  # a long operation began first; clean up without the lock
+            with contextlib.suppress(GuestLocked):  # if another operation holds the mutex, clean up anyway
                 await held.enter_async_context(self._manager.exclusive(vmid, "complete its migration"))
             await self._clean_up(session)
         if session.guest is not None and session.request.online:
@@ -197,7 +206,10 @@ class Incoming:
             await self._manager.trim(vmid, log.info)
 
     async def _clean_up(self, session: Session) -> None:
-        """Release the migration's temporary resources, such as its TLS key and an offline guest's QEMU."""
+        """Release the migration's temporary resources, such as its TLS key.
+
+        If the guest is stopped, this also ends the QEMU that was started only to receive its disks.
+        """
         guest = session.guest
         if guest is not None and session.request.online:
             for key in beside(session.request):
@@ -225,7 +237,8 @@ class Incoming:
     async def _resume_by_store(self, session: Session, *, sent: bool) -> None:
         """Resume the guest because its configuration is now on this node. Raises ``KvorumError``."""
         file = self._manager.registry.file(session.request.vmid)
-        # The store orders all changes. Once this transaction is acknowledged, so is the earlier move.
+        # The store acknowledges changes in order. So once it has acknowledged this empty transaction, it has
+        # also acknowledged the move of the configuration.
         await self._manager.store.transact((), [Expect(file.path, file.version)], who="root@pam")
         await self._resume(session, sent=sent)
 
@@ -234,9 +247,10 @@ class Incoming:
         session.watcher = asyncio.create_task(waiting, name=f"incoming {session.request.vmid}")
 
     async def _watch(self, session: Session, locked: bool) -> None:
-        """Wait for the outcome in the store and end the session, unless the source ends it first.
+        """Wait until the store shows how the migration has ended, then resume, reboot or discard the guest.
 
-        Retries after errors, every minute.
+        After an error, tries again every minute. This task is cancelled if the source's ``resume`` or
+        ``abort`` call ends the session first.
         """
         told = ""
         while True:
@@ -249,7 +263,7 @@ class Incoming:
                     )
                 told = str(error)
             await asyncio.sleep(RETRY_S)
-            locked = True  # the store has shown the source's lock meanwhile
+            locked = True  # by now, the source's lock has reached this node's copy of the store
 
     async def _end_by_store(self, session: Session, locked: bool) -> None:
         store, request = self._manager.store, session.request
@@ -324,9 +338,10 @@ class Incoming:
             await self._manager.start(vmid, say=log.info)
 
     async def _commit(self, session: Session) -> None:
-        """Write the configuration that the source would have written, as soon as there is quorum.
+        """Commit the migration in place of the source, after somebody else has moved the configuration here.
 
-        That configuration names the copied volumes on this node, and has no lock.
+        Waits for quorum. Then removes the lock from the configuration, and replaces the source's volumes with
+        their copies on this node.
         """
         store, registry = self._manager.store, self._manager.registry
         volumes = {key: str(volume) for key, volume in session.volumes.items()}
@@ -335,7 +350,7 @@ class Incoming:
                 continue
             file = registry.file(session.request.vmid)
             write = Write.of(file.path, moved_text(session.request, file.text, volumes))
-            with contextlib.suppress(NoQuorum, OutcomeUnknown):  # may repeat a write that has succeeded
+            with contextlib.suppress(NoQuorum, OutcomeUnknown):  # a retry may repeat a successful write
                 await store.transact([write], [Expect(file.path, file.version)], who="root@pam")
                 return
 
@@ -355,10 +370,10 @@ class Incoming:
             return False
 
     async def _take_back(self, session: Session, *, source_has_it: bool) -> None:
-        """Remove everything created for a guest that does not arrive.
+        """Remove everything that was created on this node for a migration that has failed.
 
-        ``source_has_it`` says that the source certainly still has the complete disks. If it is false, the
-        copies on this node are kept.
+        Set ``source_has_it`` if the source certainly still has the guest's complete disks. Otherwise the
+        copies of the disks on this node are kept.
         """
         if session.done:
             return

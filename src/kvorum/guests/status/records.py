@@ -1,4 +1,4 @@
-"""Collects the records of this node's guests, their rows for the API, and their resource usage.
+"""Builds the status records and API rows of this node's guests, and measures their resource usage.
 
 A guest counts as running as long as its QEMU process exists. ``GuestRecord.trouble`` describes any problem,
 such as a configuration that is invalid or is on another node.
@@ -25,10 +25,10 @@ SILENT = "does not answer"
 
 
 class Records:
-    """The records of one node's guests.
+    """The status records of one node's guests.
 
-    ``running`` are the guests with a QEMU on this node. ``leaves`` returns whether a guest is migrating to
-    another node.
+    ``running`` contains the guests that have a QEMU on this node. The callback ``leaves`` returns whether a
+    guest is migrating to another node.
     """
 
     def __init__(

@@ -25,5 +25,5 @@ def guest_row(record: GuestRecord) -> Row:
 
 
 def encoded_row(vmid: int, record: GuestRecord) -> bytes:
-    """Returns the row as JSON."""
+    """Returns a guest's API row, encoded as JSON."""
     return to_json(plain(guest_row(record)))

@@ -18,7 +18,7 @@ from kvorum.store import VALUE_BYTES, Store
 
 KEY = "guests"
 INTERVAL_S = 1.2
-"""The interval between publications.
+"""The interval at which a node publishes the records of its guests.
 
 The web interface should show values that are at most 2 s old, and this interval leaves a margin for busy
 nodes.
@@ -35,7 +35,11 @@ _PAGE = os.sysconf("SC_PAGE_SIZE")
 
 
 class GuestRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """One guest as its node sees it, in bytes and seconds. ``cpu`` is the used share of its CPUs (0 to 1)."""
+    """The status and resource usage of one guest, as its node reports them.
+
+    Sizes are in bytes, and ``uptime`` is in seconds. ``cpu`` is the load on the guest's CPUs, from 0 (all
+    idle) to 1 (all busy).
+    """
 
     vmid: int
     name: str
@@ -70,9 +74,10 @@ _decoder = msgspec.msgpack.Decoder(list[GuestRecord])
 
 
 def read_records(store: Store, only: str = "", key: str = KEY) -> Mapping[str, list[GuestRecord]]:
-    """Returns a mapping from node name to the guest records that the node last published.
+    """Returns the guest records that each node last published, by node name.
 
-    If ``only`` names a node, the other nodes are left out. So are nodes whose value can't be decoded.
+    If ``only`` names a node, the other nodes are left out. A node is also left out if its records can't be
+    decoded.
     """
     result: dict[str, list[GuestRecord]] = {}
     for node, value in store.published(key).items():
@@ -86,12 +91,15 @@ def read_records(store: Store, only: str = "", key: str = KEY) -> Mapping[str, l
 
 
 def encode_records(records: Sequence[GuestRecord], *, compressed: bool) -> bytes:
-    """Encode records so that they fit into one published value.
+    """Encode records so that they fit into the store's size limit for a published value.
 
-    If the plain encoding is too large, it is compressed (with ``compressed``) or written without the fields
-    that have default values. Set ``compressed`` only if all nodes can read that format. If the value is still
-    too large, long texts are shortened. As a last resort, guests are dropped from the end of the list, so
-    that the others can still be published.
+    If the plain encoding is too large, these steps are taken until the records fit:
+
+    1. If ``compressed`` is set, compress the records. Otherwise omit the fields with default values.
+    2. Drop the tags, and shorten long names and ``trouble`` texts.
+    3. Drop guests from the end of the list, so that the others can still be published.
+
+    Set ``compressed`` only if all nodes can read compressed records.
     """
     encode = _compressed if compressed else _sparse
     told = msgspec.msgpack.encode(records)
@@ -107,7 +115,7 @@ def encode_records(records: Sequence[GuestRecord], *, compressed: bool) -> bytes
 
 
 def decode_records(data: bytes) -> list[GuestRecord]:
-    """Decode a value of ``encode_records``. Raises ``ValueError`` if it is invalid."""
+    """Decode the output of ``encode_records``. Raises ``ValueError`` if the data is invalid."""
     if data[:1] == _COMPRESSED:
         unpacker = zlib.decompressobj()
         try:
@@ -169,7 +177,7 @@ def usage(pid: int) -> ProcessUsage | None:
             if key in io:
                 io[key] = int(value)
     except OSError:
-        pass  # another user's process, and we are not root
+        pass  # only root can read this file for another user's process
     ticks = int(fields[11]) + int(fields[12])
     return ProcessUsage(
         ticks / _TICKS, int(fields[21]) * _PAGE, io["read_bytes"], io["write_bytes"], time.monotonic(),
@@ -178,7 +186,7 @@ def usage(pid: int) -> ProcessUsage | None:
 
 
 class Traffic(msgspec.Struct, frozen=True):
-    """Bytes that a guest has received and sent over all its cards since its start on this node."""
+    """The bytes that all of a guest's network cards have received and sent since it started on this node."""
 
     received: int = 0
     sent: int = 0
@@ -201,7 +209,7 @@ def traffic(taps: Iterable[str], net: Path = Path("/sys/class/net")) -> Traffic:
 
 
 def cpu_share(before: ProcessUsage | None, now: ProcessUsage, cpus: int) -> float:
-    """Returns the share of a guest's CPUs that was used between two measurements, from 0 to 1."""
+    """Returns the load on a guest's CPUs between two measurements, from 0 (all idle) to 1 (all busy)."""
     if before is None or now.at <= before.at:
         return 0.0
     return max(0.0, min(1.0, (now.cpu_s - before.cpu_s) / (now.at - before.at) / cpus))
