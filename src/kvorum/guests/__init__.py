@@ -1,6 +1,7 @@
 """Manages guests: their configurations, their QEMU processes, and their migration between nodes.
 
-The exported names are imported at their first use, because the HA manager needs only a few of them.
+Each exported name is imported only when it is first used. This keeps the HA manager from loading the many
+modules that it doesn't need.
 """
 
 from typing import TYPE_CHECKING

@@ -9,7 +9,7 @@ class GuestBackupJobs:
     """The interface to backup jobs. This default implementation knows no jobs."""
 
     async def forget(self, vmid: int, who: str) -> None:
-        """Remove a destroyed guest from all backup jobs, and remove the jobs that had no other guest."""
+        """Remove a destroyed guest from all backup jobs. A job that is left without guests is removed too."""
 
 
 def guest_backup_jobs(ctx: Context) -> GuestBackupJobs:

@@ -1,9 +1,9 @@
 """Changes a guest's settings: at once, in its running QEMU, or at its next start.
 
-If the guest is running, only the settings that QEMU does not use change at once. All others are first
-recorded as pending. Then each pending change that can be hotplugged is applied to QEMU, and is no longer
-pending. So if the daemon dies, or if the guest does not release a device, the change waits for the next start
-and is not lost.
+While the guest is running, a setting changes at once only if it doesn't affect QEMU. Every other change is
+first saved as pending. If the change can be hotplugged, it is then applied to QEMU and stops being pending.
+Because of this order, no change is lost if the daemon dies or the guest does not release a device. The change
+just stays pending until the guest's next start.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class ConfigChange:
     destroy: bool = False
     """Whether to destroy the volumes of deleted drives."""
     rates_kib_s: Mapping[str, int] = field(default_factory=dict)
-    """The rate limit for each drive that imports an image, by drive key. No entry or 0 means no limit."""
+    """The rate limits for importing disk images, by drive key. A missing entry or 0 means no limit."""
 
     def check(self) -> None:
         """Raise ``ParameterError`` if the changes contradict each other."""
@@ -63,7 +63,7 @@ class ConfigChange:
 
 @dataclass(frozen=True, slots=True)
 class Growth:
-    """The volume of a disk that is to grow, with its current and its requested size."""
+    """The plan for growing a disk: its volume, its current size and its requested size."""
 
     volume: VolumeId
     present_bytes: int
@@ -85,8 +85,8 @@ class Changes:
     ) -> None:  # fmt: skip
         """Change a guest's settings in the store and, if the guest is running, in its QEMU.
 
-        Raises ``ParameterError`` if the request is invalid; then nothing has changed. Also raises it if some
-        settings could not be hotplugged; then the error names those settings, and they stay pending.
+        Raises ``ParameterError`` in two cases. If the request is invalid, nothing has been changed. If some
+        settings could not be hotplugged, the error names them, and their changes stay pending.
         """
         async with self._manager.exclusive(vmid, "config"):
             self._manager.check_quorum()
@@ -181,7 +181,7 @@ class Changes:
             await guest.monitor.execute("block_resize", grown)
 
     async def renew_cloudinit(self, vmid: int, *, who: str) -> None:
-        """Write the present settings to a guest's cloud-init drive, even while the guest runs.
+        """Regenerate a guest's cloud-init drive from the current settings, even while the guest runs.
 
         Raises ``GuestError`` if the guest has no cloud-init drive.
         """
@@ -207,10 +207,10 @@ class Changes:
                 guest.config = after
 
     async def catch_up(self, guest: RunningGuest) -> None:
-        """Apply pending changes that were waiting until the guest released a device.
+        """Apply the pending changes that were waiting for the guest to release a device.
 
-        If the guest has released a device that is still in its configuration, the device is plugged in again.
-        Raises ``KvorumError``.
+        A guest may release a device long after it was asked to. If the device is meant to stay in the
+        configuration after all, it is plugged in again. Raises ``KvorumError``.
         """
         if not _awaited(self._registry.config(guest.vmid), guest):
             return
@@ -256,7 +256,7 @@ class Changes:
     async def _take(
         self, guest: RunningGuest, config: GuestConfig, key: str, *, late: bool = False
     ) -> GuestConfig:
-        """Apply one setting to the running QEMU. Returns the configuration that QEMU has afterwards.
+        """Apply one setting to the running QEMU. Returns the configuration that matches QEMU's new state.
 
         Set ``late`` if the guest has already released the setting's old device. Raises ``KvorumError``.
         """
@@ -271,7 +271,10 @@ class Changes:
     async def _write_down(
         self, guest: RunningGuest, config: GuestConfig, then: GuestConfig, key: str, who: str
     ) -> GuestConfig:
-        """Save ``then``, the configuration in which the hotplugged setting ``key`` is no longer pending."""
+        """Save the configuration ``then`` after the setting ``key`` has been hotplugged.
+
+        If the change destroys a drive or replaces a cloud-init drive, the old volume is removed too.
+        """
         if then is not config:
             doomed = _volumes(config, (config.to_destroy & {key}) | _cloudinit_drives(config, {key}))
             async with self._unfinished.operation(config.vmid, "removal of a drive", volumes=doomed):
@@ -285,7 +288,7 @@ def _waits(config: GuestConfig, key: str) -> bool:
 
 
 def _awaited(config: GuestConfig, guest: RunningGuest) -> set[str]:
-    """Returns the keys of all pending settings, and of the devices that the guest was asked to release."""
+    """Returns the keys of all settings that have a pending change or an open request to unplug a device."""
     return {*config.pending.changes, *config.pending.delete, *guest.record.leaving}
 
 
@@ -303,10 +306,10 @@ def _check_protection(config: GuestConfig, options: ConfigChange) -> None:
 
 
 def _check_revert(config: GuestConfig, leaving: Set[str]) -> None:
-    """Raise ``ParameterError`` if one of the settings in ``leaving`` has a pending change.
+    """Raise ``ParameterError`` if it is too late to revert a pending change.
 
-    ``leaving`` contains the settings to revert whose devices the guest was already asked to release. That
-    request can't be withdrawn.
+    It is too late once the guest has been asked to release the setting's device, because that request can't
+    be withdrawn. The caller passes only the keys of such settings in ``leaving``.
     """
     errors = {
         key: "can't revert: the guest was asked to release the device, and may still do so until it reboots; "
@@ -319,19 +322,19 @@ def _check_revert(config: GuestConfig, leaving: Set[str]) -> None:
 
 
 def _volumes(config: GuestConfig, keys: Set[str]) -> list[VolumeId]:
-    """Returns the volumes that the guest owns among the drives and ``unused`` entries named by ``keys``."""
+    """Returns the volumes of the drives and ``unused`` entries in ``keys``, if the guest owns them."""
     drives = {**config.disks, **config.unused}
     found = (owned(config.vmid, drives[key]) for key in sorted(drives.keys() & keys))
     return [volume for volume in found if volume is not None]
 
 
 def _cloudinit_drives(config: GuestConfig, keys: Set[str]) -> set[str]:
-    """Returns those of ``keys`` that are cloud-init drives, whose content can be generated again."""
+    """Returns the ``keys`` that belong to cloud-init drives. These drives can always be regenerated."""
     return {key for key, disk in config.disks.items() if key in keys and is_cloudinit(disk)}
 
 
 def settled(config: GuestConfig, options: ConfigChange) -> GuestConfig:
-    """Returns a stopped guest's configuration with the request and all valid pending changes applied."""
+    """Returns a stopped guest's configuration after the request. Valid pending changes are applied too."""
     now = reverted(config, options.revert)
     pending = now.pending.stage(options.changes, options.delete)
     bare = now.with_pending(pending.left())
@@ -343,7 +346,7 @@ def settled(config: GuestConfig, options: ConfigChange) -> GuestConfig:
 
 
 def staged(config: GuestConfig, options: ConfigChange) -> GuestConfig:
-    """Returns a running guest's configuration after the request. Settings that QEMU uses become pending."""
+    """Returns a running guest's configuration after the request. Changes that affect QEMU become pending."""
     now = reverted(config, options.revert)
     pending = now.pending
     free: dict[str, str] = {}
@@ -364,15 +367,18 @@ def staged(config: GuestConfig, options: ConfigChange) -> GuestConfig:
 
 
 def reverted(config: GuestConfig, keys: Set[str]) -> GuestConfig:
-    """Drop the pending changes of these settings. Volumes that were created for them become ``unused``."""
+    """Returns the configuration without the pending changes of ``keys``.
+
+    Volumes that were created for these changes become ``unused``.
+    """
     return keeping_what_waited(config, config.with_pending(config.pending.revert(keys)))
 
 
 def keeping_what_waited(before: GuestConfig, after: GuestConfig) -> GuestConfig:
     """Returns ``after`` with ``unused`` entries for the volumes of dropped pending changes.
 
-    A volume gets an entry if the guest owns it, a pending change in ``before`` refers to it, and ``after`` no
-    longer does.
+    For example, ``before`` has a new disk as a pending change, and ``after`` no longer mentions the disk's
+    volume. The entry keeps that volume from being forgotten. Only volumes that the guest owns get an entry.
     """
     waiting = before.pending.changes
     named = {disk.file for disk in (*after.disks.values(), *after.unused.values())}

@@ -5,15 +5,15 @@ KvorumError
     ├── GuestConfigError  500, a configuration has an error; names the file, line, key and allowed values
     ├── GuestLocked       500, another operation holds the guest: ``VM is locked (migrate)``
     ├── AgentAbsent       500, no guest agent answers
-    ├── QmpError          500, QEMU did not carry out a command; one of
+    ├── QmpError          500, a QMP command failed, in one of three ways:
     │   ├── QmpRefused    500, QEMU refused the command
     │   ├── QmpLost       500, the connection to QEMU ended
     │   └── QmpLate       596, QEMU did not answer or report an event in time; also a DeadlineExceeded
     ├── RemovalRequested  500, the guest has not released a device yet, and may still do so
     ├── StartFailed       500, QEMU did not start; includes its last output
-    └── MigrationFailed   500, a migration was given up; tells where the guest is now
+    └── MigrationFailed   500, a migration was aborted; tells where the guest is now
 
-Code that cleans up catches ``QmpError``, because any command may fail in any of these three ways.
+Clean-up code should catch ``QmpError`` itself, because any QMP command can raise any of its three subclasses.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class AgentAbsent(GuestError):
 
 
 class QmpError(GuestError):
-    """QEMU did not carry out a command: it refused, it has ended, or it did not answer in time."""
+    """A QMP command failed, because QEMU refused it, has exited, or did not answer in time."""
 
 
 class QmpRefused(QmpError):

@@ -1,10 +1,12 @@
 """Passes requests for a guest to high availability (HA), if HA manages the guest.
 
+An API method uses it like this::
+
     if (work := high_availability(ctx).work(Wanted("start", p.vmid, ctx.identity.name))) is not None:
         return work
 
-``kvorum.ha`` registers the service. If it is not registered, or if HA does not manage the guest, the API
-method carries out the request itself.
+``kvorum.ha`` registers the ``HighAvailability`` service. If the service is not registered, or if HA does not
+manage the guest, the API method carries out the request itself.
 """
 
 from __future__ import annotations
@@ -45,18 +47,28 @@ class HighAvailability:
         return {"managed": 0}
 
     def armed(self) -> bool:
-        """Returns whether HA has resources and is either not fully disarmed or about to be armed again."""
+        """Returns whether HA is armed, which means that it may fence nodes and restart their guests.
+
+        HA is armed if it has at least one resource, unless an administrator has disarmed it. It also counts
+        as armed while disarming is still under way, and as soon as arming has been requested.
+        """
         return False
 
     async def starting_at_boot(self, vmids: Collection[int]) -> frozenset[int]:
-        """Returns the ids among ``vmids`` of the guests that HA starts itself when the host boots."""
+        """Returns the guests among ``vmids`` that HA itself starts when the host boots."""
         return frozenset()
 
     def check_destroy(self, vmid: int, *, purge: bool) -> None:
-        """Raise ``KvorumError`` if HA manages the guest that is to be destroyed, unless ``purge`` is set."""
+        """Check that HA allows destroying a guest.
+
+        Raises ``KvorumError`` if HA manages the guest and ``purge`` is false.
+        """
 
     def check_template(self, vmid: int) -> None:
-        """Raise ``Conflict`` if HA manages the guest that is to become a template. Templates can't start."""
+        """Check that a guest may become a template.
+
+        Raises ``Conflict`` if HA manages the guest, because HA could not start a template.
+        """
         if self.status(vmid)["managed"]:
             raise Conflict(
                 f"VM {vmid} is managed by HA, so it can't become a template; remove it from HA first "

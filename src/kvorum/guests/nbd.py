@@ -1,8 +1,10 @@
 """Reads and writes disks by NBD (network block device). All calls block, so use a thread or a process.
 
-Each connection has only one pending request, and its answer always fits into the socket's buffer. So the
-server never waits for a client that has stopped reading. Otherwise, a guest's QEMU would hang together with a
-paused client. Larger reads use several connections. The constants are from the NBD project's doc/proto.md.
+The server is often a guest's QEMU, which would hang if it had to wait for a stalled client to read an answer.
+To rule this out, each connection has only one request in flight, and every answer fits into the socket's
+buffer. Larger reads are split over several connections.
+
+The protocol's constants are from the NBD project's doc/proto.md.
 """
 
 from __future__ import annotations
@@ -26,7 +28,10 @@ LANES = 8
 WRITES_BEHIND = 2
 """The default for how many writes may be in flight, that is, sent but not yet answered."""
 _CHUNKS_PER_LANE = 4
-"""``read_ahead`` uses one connection per this many chunks, since connecting takes several round trips."""
+"""The minimum number of chunks per connection in ``read_ahead``.
+
+A short read is not worth an extra connection, because connecting takes several round trips.
+"""
 DEADLINE_S = 60.0
 GRANULARITY = 64 << 10
 _MOST_TRIM_BYTES = 1 << 30
@@ -35,9 +40,10 @@ _SEND_BYTES = 2 << 20
 _SNDBUFFORCE = 32
 """``SO_SNDBUFFORCE``, which Python lacks. It lets root exceed the system's limit for send buffers."""
 _STATUS_BYTES = 32 << 20
-"""The largest range of one block status request.
+"""The largest range that one block status request may cover.
 
-The answer takes 8 bytes per extent. If every extent covers 4 KiB, the answer is 64 KiB long.
+The limit keeps the answer small enough for the socket's buffer. The answer takes 8 bytes per extent, which
+makes 64 KiB if the whole range consists of 4 KiB extents.
 """
 
 _OPTION_MAGIC, _OPTION_REPLY_MAGIC = 0x49484156454F5054, 0x3E889045565A9
@@ -63,7 +69,11 @@ class NbdError(GuestError):
 
 
 class Extent(NamedTuple):
-    """A range of a disk. ``data`` is false if it has only zeroes or, with a dirty bitmap, is unchanged."""
+    """A range of a disk.
+
+    Normally, ``data`` is false if the range contains only zeroes. If the client queries a dirty bitmap,
+    ``data`` is false if the range is unchanged.
+    """
 
     offset: int
     length: int
@@ -74,8 +84,10 @@ class NbdClient:
     """An NBD client for one export.
 
     ``context`` is the NBD metadata context that ``extents`` queries: the allocation status or a dirty bitmap.
-    With ``by_blocks``, each request that reads data or verifies a hole covers only one block of
-    ``GRANULARITY`` bytes. Use it for servers whose answers can be wrong if they span several blocks.
+
+    Set ``by_blocks`` if the server may answer wrongly when a request spans several blocks. The client then
+    reads only one block of ``GRANULARITY`` bytes per request. It also double-checks every reported hole, one
+    block at a time.
     """
 
     def __init__(
@@ -131,7 +143,7 @@ class NbdClient:
         return b"".join(parts)
 
     def read_ahead(self, pieces: Sequence[Extent]) -> Iterator[tuple[int, bytes]]:
-        """Yields the offset and the data of each piece, while the server already reads the next pieces.
+        """Yields the offset and the data of each piece. Requests the next pieces in advance.
 
         Each piece is held in memory, so it should be a few MiB at most. Do not use the client for anything
         else until the last piece has been yielded.
@@ -179,11 +191,11 @@ class NbdClient:
             self._lanes[0].ask(_WRITE_ZEROES, at, min(most, offset + length - at))
 
     def forget(self, offset: int, length: int) -> None:
-        """Trim a range of a point-in-time export, to tell the server that it will not be read again.
+        """Trim a range of a point-in-time export, to tell the server that the range will not be read again.
 
-        From then on, QEMU no longer copies the old content when the guest overwrites this range. Does nothing
-        if the server does not support trim. QEMU 7.2 aborts if a range is not aligned to the blocks of its
-        copy-before-write filter, so partial blocks are left out.
+        From then on, QEMU no longer saves the old content when the guest overwrites this range. Does nothing
+        if the server does not support trim. Partial blocks at either end are not trimmed, because QEMU 7.2
+        crashes on a range that is not aligned to the blocks of its copy-before-write filter.
         """
         if not self._lanes[0].can_trim:
             return

@@ -1,8 +1,8 @@
 """Checks whether an operation on a guest is possible, before its task begins.
 
 Each function raises ``KvorumError`` if its check fails, and changes nothing. While another operation is
-working on the guest, the guest's state may still change. Checks that depend on that state are then skipped
-here, and the task makes them later.
+working on the guest, checks of the guest's state are skipped, because that state may still change. The task
+makes those checks later.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def check_start(manager: GuestManager, vmid: int, *, skiplock: bool = False) -> 
 
 
 def check_running(manager: GuestManager, vmid: int, *, skiplock: bool = False) -> None:
-    """Check that a guest is running and not locked. Checks nothing while an operation is working on it."""
+    """Check that a guest is running and not locked. Skips both checks while another operation is active."""
     if not manager.held(vmid):
         manager.need_running(vmid)
         manager.check_lock(vmid, skiplock)

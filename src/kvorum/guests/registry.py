@@ -1,4 +1,7 @@
-"""Reads and writes guests' configurations in the store. A write fails if the file has changed meanwhile."""
+"""Reads and writes guests' configurations in the store.
+
+A write fails if somebody else has changed the file since it was read.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +48,7 @@ class Registry:
             lambda vmid, file: GuestConfig.parse(vmid, file.text, file.path, file.version)
         )
         self._written: dict[int, tuple[GuestConfig, int]] = {}
-        """The configuration last written for each guest, and the resulting version of its file."""
+        """Maps each guest's id to the last configuration written here and the file version it produced."""
 
     def path(self, vmid: int) -> str:
         """Returns the path of a guest's configuration on this node."""
@@ -106,8 +109,8 @@ class Registry:
     async def read_all(self) -> None:
         """Parse every configuration on this node, to fill the cache.
 
-        There may be thousands, so this yields to the event loop before each one. Errors are ignored here, and
-        are raised again when that configuration is read later.
+        There may be thousands, so this yields to the event loop before each one. A broken configuration is
+        skipped. Its error is raised later, when somebody reads it.
         """
         for vmid in self.vmids():
             await asyncio.sleep(0)
@@ -140,7 +143,7 @@ class Registry:
         """Replace the configuration ``before`` with ``after``.
 
         ``before`` must have been read from this registry, or be the last configuration that the registry
-        wrote for the guest. Raises ``Conflict`` if the file has changed since then.
+        wrote for the guest. Raises ``Conflict`` if the file has changed since ``before`` was read or written.
         """
         file = self.file(before.vmid)
         written, version = self._written.get(before.vmid, (None, None))
@@ -156,7 +159,10 @@ class Registry:
         self._written.pop(vmid, None)
 
     async def destroy(self, vmid: int, who: str) -> None:
-        """Remove a guest's configuration and all permissions on the guest, because its id may be reused."""
+        """Remove a guest's configuration and all permissions on the guest.
+
+        The permissions must go, because a new guest with the same id would inherit them.
+        """
         file = self.file(vmid)
         expected = Expect(file.path, file.version)
         from kvorum.access import remove_with_rights  # only pvedaemon removes guests

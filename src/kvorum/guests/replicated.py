@@ -17,10 +17,13 @@ class GuestReplication:
         """
 
     def check_destroy(self, vmid: int, *, purge: bool) -> None:
-        """Raise ``KvorumError`` if the guest to destroy has replication jobs, unless ``purge`` is set."""
+        """Check that replication allows destroying a guest.
+
+        Raises ``KvorumError`` if the guest has replication jobs and ``purge`` is false.
+        """
 
     async def forget(self, vmid: int, who: str) -> None:
-        """Remove the replication jobs of a destroyed guest, and the copies on their targets."""
+        """Have a destroyed guest's replication jobs removed, together with its replicas on other nodes."""
 
 
 def guest_replication(ctx: Context) -> GuestReplication:

@@ -24,7 +24,7 @@ class RestoreOptions:
     """Whether to overwrite an existing guest."""
     start: bool = False
     live: bool = False
-    """Whether the guest starts at once, while its disks are restored."""
+    """Whether the guest starts at once and runs while its disks are still being restored."""
     pool: str = ""
     rate_kib_s: int | None = None
     changes: Mapping[str, str] | None = None
@@ -36,7 +36,7 @@ class Restoring(ABC):
 
     @abstractmethod
     async def work(self, ctx: Context, options: RestoreOptions) -> Work:
-        """Check a restore request, including the caller's permissions, and return the task that restores.
+        """Check a restore request and the caller's permissions. Returns the task that does the restore.
 
         Raises ``KvorumError`` for the problems that can be found before the task starts.
         """

@@ -55,8 +55,10 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     """Run the guest services for the duration of the ``async with`` block.
 
     Attaches to running guests, registers ``GuestManager``, ``Incoming`` and the other services, and publishes
-    the guests' status. Guests continue to run after the block. As root on an installed node, each guest's
-    QEMU gets its own uid and a systemd scope. Otherwise QEMU runs as the caller's user.
+    the guests' status. Guests continue to run after the block.
+
+    If the daemon runs as root on an installed node, each guest's QEMU gets its own uid and a systemd scope.
+    Otherwise QEMU runs as the same user as the daemon.
     """
     async with AsyncExitStack() as stack:
         resources: HostResources = PlainHostResources()
@@ -98,7 +100,8 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
             await asyncio.to_thread(_end_left_over)
         await _quietly("interrupted volume operations", half_made.settle(), SETTLE_DEADLINE_S)
         if store.membership.quorate:
-            # Clean up before serving requests, so that a retry finds no leftovers of the first attempt.
+            # Clean up before serving requests, so that a user who repeats an interrupted operation does not
+            # run into its leftovers.
             await _settle(settlers)
         recovery = Recovery(store.watch_membership)
         recovery.register("interrupted volume operations", half_made.settle, half_made.left)
@@ -133,9 +136,10 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
 async def _end_earlier_operations(
     manager: GuestManager, hibernator: Hibernator, points: PointsInTime
 ) -> None:
-    """Clean up the point-in-time exports, clones and hibernations that an earlier daemon left unfinished.
+    """Clean up what an earlier daemon's interrupted operations have left in the running QEMUs.
 
-    Skips the guests whose QEMU does not answer. ``_recover`` handles those later.
+    Removes point-in-time exports, cancels the mirror jobs of clones, and resumes guests that were left
+    paused. Skips guests whose QEMU does not answer. ``_recover`` handles those later.
     """
     answering = [guest for guest in manager.all_running() if guest.answers.is_set()]
     for guest in answering:
@@ -151,7 +155,10 @@ async def _settle(settlers: Iterable[Settler]) -> None:
 
 
 def _end_left_over() -> None:
-    """End the processes that a killed daemon left half started, because they could use disks unnoticed."""
+    """Kill the processes that a killed daemon has left behind, such as a half-started QEMU.
+
+    If they stayed, they could go on using guests' disks unnoticed.
+    """
     for pid in left_over():
         log.warning("ending pid %d, which an earlier pvedaemon started and did not finish", pid)
         end(pid)

@@ -1,8 +1,8 @@
 """Clones a guest: copies its settings to a new id, and copies its disks or creates linked ones.
 
 The new guest is created with the lock ``clone``. A final write to the store removes the lock and commits the
-clone. Until then the clone is not a valid guest: ``Unfinished`` records everything that is created for it,
-and removes all of that if the operation is interrupted.
+clone. Until then, the clone is not a valid guest. ``Unfinished`` keeps a record of its configuration and
+volumes, and removes them if the operation is interrupted.
 """
 
 from __future__ import annotations
@@ -114,9 +114,9 @@ class Clones:
 
     @contextlib.asynccontextmanager
     async def _original(self, options: CloneOptions) -> AsyncIterator[None]:
-        """Keep other operations off the original guest during the block.
+        """Hold the original guest's mutex during the ``with`` block, to keep other operations out.
 
-        This is skipped for a full clone of a template.
+        A full clone of a template does not take the mutex, so several such clones can run at the same time.
         """
         config = self._registry.config(options.vmid)
         if config.template and not options.linked(config):
@@ -154,7 +154,7 @@ class Clones:
         return _Copy(key, disk, source, target, wanted or target.capabilities.formats[0])
 
     def _check_node(self, options: CloneOptions, config: GuestConfig, copies: list[_Copy]) -> None:
-        """If the clone is for another node, check that the target can use all of the clone's storages."""
+        """If the clone is meant for another node, check that all its storages are shared with that node."""
         if not options.node or options.node == self._store.node:
             return
         if options.node not in (nodes := self._store.membership.nodes):
@@ -203,8 +203,8 @@ class Clones:
     ) -> tuple[Disk, int]:
         """Create the empty target volume for a drive. Returns the new drive and its size in bytes.
 
-        The volume gets the drive's current size, or the size that the drive had in the snapshot that is
-        cloned.
+        The volume gets the drive's current size. When a snapshot is cloned, it gets the size that the drive
+        had in that snapshot.
         """
         assert copy.disk.volume is not None
         size = copy.disk.size_bytes if options.snapshot else seen
@@ -274,7 +274,9 @@ class Clones:
     async def _finish(
         self, options: CloneOptions, clone: GuestConfig, made: Mapping[str, Disk], who: str
     ) -> None:
-        """Commit the clone with one write that adds its drives, unlocks it, and moves it to its node."""
+        """Commit the clone with one write that sets its drives, unlocks it, and moves it to the
+        target node.
+        """
         whole = clone.edit({key: str(disk) for key, disk in made.items()}, frozenset({"lock"}))
         if not options.node or options.node == self._store.node:
             await self._registry.replace(clone, whole, who=who)

@@ -29,7 +29,10 @@ class CloneOptions:
     name: str = ""
     description: str = ""
     full: bool | None = None
-    """Whether to copy all disks. ``None`` copies them unless the guest is a template."""
+    """Whether to copy the disks instead of linking them.
+
+    ``None`` means: link if the original is a template.
+    """
     snapshot: str = ""
     """The name of the snapshot to clone; empty to clone the guest's current state."""
     node: str = ""
@@ -67,7 +70,7 @@ class CloneOptions:
 
 
 def original(config: GuestConfig, snapshot: str) -> Mapping[str, str]:
-    """Returns the original's settings: those of ``snapshot``, or the current ones if it is empty.
+    """Returns the settings to clone: those of the snapshot, or the current ones if ``snapshot`` is empty.
 
     Leaves out drives that the snapshot does not include.
     """
@@ -102,10 +105,10 @@ def cloudinit_drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:
 
 
 def clone_of(config: GuestConfig, options: CloneOptions, file: str) -> GuestConfig:
-    """Returns the clone's configuration. It is locked, because it still names the original's drives.
+    """Returns the clone's initial configuration, which is locked because it still names the original's disks.
 
-    Identifiers that must be unique are generated anew: the MAC addresses, and the SMBIOS UUID and ``vmgenid``
-    if the original has them.
+    The clone gets new MAC addresses. It also gets a new SMBIOS UUID and a new ``vmgenid``, if the original
+    has them.
     """
     settings = {
         key: value

@@ -1,7 +1,8 @@
-"""Copies a running guest's drives: mirrors them until all are in sync, then pauses the guest briefly.
+"""Copies a running guest's drives.
 
-If a mirror fails, for example because the target storage is full, only the copy fails. The guest's own writes
-continue.
+QEMU mirrors the drives until all copies are in sync. Then the guest is paused briefly while the mirror jobs
+end, so that all copies are from the same instant. If a mirror fails, for example because the target storage
+is full, only the copy fails. The guest's own writes continue.
 """
 
 from __future__ import annotations
@@ -27,8 +28,9 @@ async def copy_running(
 ) -> None:
     """Copy a running guest's drives to files, all as of the same instant. The guest keeps running.
 
-    ``targets`` maps each drive's key to the copy's path, its format, and the drive's size in bytes. If
-    possible, the guest agent freezes the file systems while the copies are completed. Raises ``GuestError``.
+    ``targets`` maps each drive's key to a tuple: the copy's path, the copy's format, and the drive's size in
+    bytes. If possible, the guest agent freezes the file systems while the copies are completed. Raises
+    ``GuestError``.
     """
     nodes = {key: _node(*target) for key, target in targets.items()}
     if not nodes:
@@ -51,7 +53,7 @@ async def copy_running(
 
 
 async def give_up_earlier(manager: GuestManager, guest: RunningGuest) -> None:
-    """Cancel the mirror jobs that a dead daemon left in a guest's QEMU, except those of a migration."""
+    """Cancel the mirror jobs that an earlier daemon started to clone a guest. Skips a migrating guest."""
     registry = manager.registry
     if guest.record.incoming or not registry.exists(guest.vmid) or registry.lock(guest.vmid) == "migrate":
         return

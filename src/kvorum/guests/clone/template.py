@@ -1,7 +1,7 @@
-"""Converts a guest to a template: its disks become bases for linked clones, and it can't run any more.
+"""Converts a guest to a template: its disks become base images for linked clones, and it can't run again.
 
 The first step writes ``template: 1`` and ``lock: clone`` to the configuration. After that, the conversion is
-never rolled back: if it is interrupted, the remaining disks are converted later.
+never rolled back. If it is interrupted, the remaining disks are converted later.
 """
 
 from __future__ import annotations
@@ -65,8 +65,8 @@ class Templates(Settler):
     async def make(self, vmid: int, disk: str = "", *, who: str, log: TaskLog) -> None:
         """Convert a guest to a template. If ``disk`` is given, only that disk becomes a base image.
 
-        Raises ``KvorumError``. The guest may already be a template after an error; another call converts the
-        remaining disks.
+        Raises ``KvorumError``. After an error, the guest may be a template with only some disks converted.
+        Call this again to convert the rest.
         """
         async with self._manager.exclusive(vmid, "make it a template"):
             config = await next_start.applied(
@@ -109,7 +109,8 @@ class Templates(Settler):
     async def _convert(self, config: GuestConfig, only: str, log: TaskLog) -> None:
         """Convert the disks to base images, then save their new names and unlock the guest.
 
-        If a disk fails, the new names of the disks that were already converted are still saved.
+        If one disk can't be converted, the guest is still unlocked, and the new names of the disks converted
+        so far are saved.
         """
         bases: dict[str, str] = {}
         try:

@@ -1,10 +1,12 @@
 """Controls QEMU's part of moving a disk while the guest runs: mirrors the disk, then switches to the copy.
 
-The behaviour is described in QEMU's QMP reference (QEMU 7.2 to 10). First QEMU copies the disk in the
-background. Once the copy is in sync, each write of the guest goes to both volumes before it completes
-(``write-blocking``). From then on both volumes hold all of the data, so the configuration can be changed
-safely, even if a process dies during the change. QEMU before 8.2 can't change a job's mode, so with those
-versions each write waits for both volumes from the beginning.
+First QEMU copies the disk in the background. Once the copy is in sync, the mirror job changes to the mode
+``write-blocking``, in which a guest's write completes only after it has reached both volumes. From then on
+both volumes hold all of the data, so the configuration can be changed safely, even if a process dies during
+the change. QEMU before 8.2 can't change a job's mode, so older versions use ``write-blocking`` from the
+beginning.
+
+The source for this behaviour is QEMU's QMP reference (QEMU 7.2 to 10).
 """
 
 from __future__ import annotations
@@ -68,7 +70,7 @@ async def bring_into_step(
             change = {"id": job, "type": "mirror", "copy-mode": "write-blocking"}
             await monitor.execute("block-job-change", change)
         end = time.monotonic() + IN_STEP_S
-        while not await _in_step(monitor, key):  # there is no event for this
+        while not await _in_step(monitor, key):  # poll, because QEMU sends no event for this
             if time.monotonic() > end:
                 raise GuestError(f"{key}: the copy was not in sync within {IN_STEP_S:g} s")
             with contextlib.suppress(TimeoutError):
@@ -98,8 +100,9 @@ async def let_go(monitor: Monitor, key: str) -> None:
 async def let_go_job(monitor: Monitor, key: str) -> None:
     """Cancel a disk's mirror job, but leave the copy's block node open.
 
-    The copy's network connection is closed first. Otherwise the cancellation would block QEMU if a write is
-    waiting for an unreachable storage. Raises ``QmpLate`` if the job does not end in time.
+    If the copy is on a network storage, its connection is closed first. Without this step, a write that waits
+    for an unreachable storage would make the cancellation block QEMU. Raises ``QmpLate`` if the job does not
+    end in time.
     """
     async with monitor.listen("BLOCK_JOB_COMPLETED", "BLOCK_JOB_CANCELLED") as events:
         file, present = await block_nodes.current_file(monitor, key), await block_nodes.present(monitor)
@@ -123,7 +126,7 @@ async def close_others(monitor: Monitor, key: str) -> None:
 
 
 def free_name(on: str, candidates: Sequence[str]) -> str:
-    """Returns the name for a disk's next block node: the candidate that is not the current node ``on``."""
+    """Returns an unused name for the copy's block node. ``on`` is the name of the disk's current node."""
     return next(name for name in candidates if name != on)
 
 

@@ -1,9 +1,9 @@
 """Moves a disk to another storage or converts its format, even while the guest runs.
 
-First the move is checked. Then the new volume is recorded and created, and the data is copied: by QEMU if the
-guest is running, else by qemu-img. One write to the store then changes the configuration, and QEMU switches
-to the new volume. That write is the commit point: if the daemon is killed, the next daemon keeps whichever of
-the two volumes the configuration names.
+First the request is checked. Then the new volume is recorded for clean-up (see ``Unfinished``) and created.
+QEMU copies the data if the guest is running, and qemu-img copies it otherwise. One write to the store then
+changes the configuration, and QEMU switches to the new volume. That write is the commit point. If the daemon
+is killed, the next daemon continues with the volume that the configuration names.
 """
 
 from __future__ import annotations
@@ -60,7 +60,11 @@ class Mover:
         return config
 
     async def move(self, options: DiskMoveOptions, log: TaskLog) -> None:
-        """Move one disk. After an error or a cancellation, the guest is unchanged and the copy is removed."""
+        """Move one disk.
+
+        If the move fails or is cancelled before the new configuration is written, the guest is unchanged and
+        the copy is removed.
+        """
         vmid, key = options.vmid, options.key
         async with self._manager.exclusive(vmid, "move disk"):
             config = self.check(options)
@@ -92,8 +96,8 @@ class Mover:
     def _format(self, options: DiskMoveOptions, present: str) -> str:
         """Returns the new volume's format.
 
-        That is the requested format if there is one, else ``present`` if the target storage supports it, else
-        the first format of that storage.
+        A format that the user has requested always wins. Otherwise the disk keeps its current format,
+        ``present``. If the target storage does not support that format, the storage's first format is used.
         """
         formats = self._storages.get(options.storage).capabilities.formats
         if not formats:
@@ -155,10 +159,10 @@ class Mover:
 async def mirror_to(
     starter: QemuStarter, guest: RunningGuest, key: str, disk: Disk, log: TaskLog, rate_kib_s: int
 ) -> None:
-    """Mirror a running guest's disk to another volume until every write goes to both. Raises ``GuestError``.
+    """Mirror a running guest's disk to a new volume, and wait until every write goes to both volumes.
 
     ``disk`` is the drive's setting with the new volume, which must contain only zeroes. Call
-    ``mirror.complete`` to switch to that volume.
+    ``mirror.complete`` to switch to that volume. Raises ``GuestError``.
     """
     monitor = guest.monitor
     # Both volumes must have the size that the guest sees.
@@ -171,7 +175,10 @@ async def mirror_to(
 
 
 def named(node: dict[str, object], name: str) -> dict[str, object]:
-    """Returns a disk's blockdev options with new node names, and with discard on so zeroes become holes."""
+    """Returns a disk's blockdev options with its block node renamed to ``name``.
+
+    The file node below it is renamed to match. Discard is enabled on both nodes, so that zeroes become holes.
+    """
     file = node["file"]
     assert isinstance(file, dict)
     below = {**file, "node-name": name.replace("drive-", "file-", 1), "discard": "unmap"}

@@ -1,4 +1,4 @@
-"""Checks the move of a disk, and computes the configuration after it. Pure."""
+"""Checks whether a disk can be moved, and computes the configuration after the move. Pure."""
 
 from __future__ import annotations
 

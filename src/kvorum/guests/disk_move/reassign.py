@@ -1,7 +1,8 @@
 """Reassigns a disk to another guest of this node, and renames its volume for that guest.
 
-One write to the store changes both configurations. Then the volume is renamed. The rename is recorded before
-the write, so if the daemon dies in between, the next daemon renames the volume.
+One write to the store changes both configurations, and then the volume is renamed. The planned rename is
+recorded on disk beforehand. So if the daemon dies between the write and the rename, the next daemon renames
+the volume.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ class Reassignment:
 def reassigned(
     source: GuestConfig, target: GuestConfig, move: Reassignment, volume: VolumeId
 ) -> tuple[str, str]:
-    """Returns the new configuration texts of the source and the target. ``volume`` is the disk's new id."""
+    """Returns the texts of both guests' new configurations, source first. ``volume`` is the disk's new id."""
     disk = disk_of(source, move.key)
     size = {"size": disk.options["size"]} if "size" in disk.options else {}
     kept = {k: v for k, v in disk.options.items() if k != "size"} | size

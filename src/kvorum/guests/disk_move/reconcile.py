@@ -1,7 +1,8 @@
 """Makes QEMU and the configuration agree on a guest's disks after an interrupted move.
 
-The configuration decides: if it names the copy, QEMU switches to the copy, and otherwise the move is
-cancelled. If QEMU can't switch, the configuration is changed back to the volume that the guest writes to.
+The configuration decides. If it already names the new volume, QEMU switches to that volume. If it still names
+the old one, the move is cancelled. If QEMU can no longer switch, the configuration is changed back to the
+volume that the guest writes to.
 """
 
 from __future__ import annotations
@@ -71,7 +72,10 @@ class DiskReconciler:
         guest.config = self._manager.registry.config(guest.vmid)
 
     async def _go_back(self, guest: RunningGuest, key: str, has: str, noted: Sequence[VolumeId]) -> None:
-        """Point the drive ``key`` in the configuration to the volume that QEMU uses. ``has`` is its path."""
+        """Change the configuration so that the drive ``key`` names the volume that QEMU really uses.
+
+        ``has`` is the path of that volume.
+        """
         config = self._manager.registry.config(guest.vmid)
         kept = [disk.volume for disk in config.unused.values()]
         for volume in (*noted, *kept):
@@ -87,7 +91,10 @@ class DiskReconciler:
 
 
 def on(config: GuestConfig, key: str, volume: VolumeId) -> GuestConfig:
-    """Returns the configuration with the drive ``key`` on ``volume``. Drops the volume's ``unused`` entry."""
+    """Returns the configuration in which the drive ``key`` uses ``volume``.
+
+    If the volume had an ``unused`` entry, the entry is removed.
+    """
     old = config.disks[key]
     unused = frozenset(k for k, each in config.unused.items() if each.file == str(volume))
     assert old.volume is not None, "only disks with a volume are moved"

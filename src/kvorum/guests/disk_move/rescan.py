@@ -23,9 +23,10 @@ _VOLUME = re.compile(r"([A-Za-z][\w.-]*:)(?=([\w./-]+))")
 
 
 def rescanned(config: GuestConfig, volumes: Iterable[Volume]) -> tuple[GuestConfig, list[str]]:
-    """Corrects a guest's disk sizes, and adds its unreferenced volumes as ``unused``. Pure.
+    """Returns a guest's corrected configuration, and a log line for each correction. Pure.
 
-    Returns the new configuration, and a log line for each change.
+    Wrong disk sizes are replaced by the real ones. Volumes of the guest that the configuration does not name
+    are added as ``unused``.
     """
     found = {volume.volid: volume for volume in volumes if volume.content == "images"}
     lines = []
@@ -49,7 +50,7 @@ def rescanned(config: GuestConfig, volumes: Iterable[Volume]) -> tuple[GuestConf
 
 
 def names_in(text: str) -> frozenset[str]:
-    """Returns all volume ids in the text of configurations, wherever they occur.
+    """Returns all volume ids that occur anywhere in ``text``, which contains one or more configurations.
 
     The text is scanned only once, not once per volume, because the configurations of thousands of guests add
     up to megabytes.
@@ -58,7 +59,7 @@ def names_in(text: str) -> frozenset[str]:
 
 
 def once(volumes: Iterable[tuple[Volume, Path]], names: Container[str]) -> list[Volume]:
-    """Returns one volume for each path. Pure.
+    """Returns the volumes without duplicates, so that each file appears only once. Pure.
 
     Storages that share a directory list the same file under different volume ids. Among such duplicates, an
     id that is in ``names`` is preferred.
@@ -99,7 +100,7 @@ async def all_volumes(
 
 
 class Rescan:
-    """Corrects the configurations of this node's guests by looking at all storages with images."""
+    """Corrects the configurations of this node's guests to match the disk images on the storages."""
 
     def __init__(self, manager: GuestManager, storages: Storages) -> None:
         self._manager = manager

@@ -1,6 +1,7 @@
 """Reads all disks of a guest as they were at one instant, while the guest continues to run.
 
-Backups and replication use it like this::
+This temporary, read-only view of the disks is called a point in time, or just a point. Backups and
+replication use it like this::
 
     async with points.take(vmid, "backup", log) as point:
         for disk in point.disks.values():
@@ -12,17 +13,18 @@ Backups and replication use it like this::
                 if extent.data:
                     data = source.read(extent.offset, extent.length)  # some MiB at a time
 
-**Incremental reads.** With ``tracker="replication-0"`` QEMU keeps a dirty bitmap of what the guest writes
-from this instant on. Store ``point.id`` together with the finished copy. The next call is
-``take(…, tracker="replication-0", base=THAT_ID)``. If the bitmap reaches back to that point,
-``disk.incremental`` is true, and ``extents()`` marks as data only what may have changed since. A bitmap is
-lost when QEMU ends or the disk is moved. Then ``incremental`` is false, and the whole disk must be read.
+**Incremental reads.** If you pass a name such as ``tracker="replication-0"`` to ``take``, QEMU starts a dirty
+bitmap that records the guest's writes from this instant on. Store ``point.id`` together with the finished
+copy. Next time, call ``take(…, tracker="replication-0", base=THAT_ID)``. If QEMU still has the bitmap of that
+base point, ``disk.incremental`` is true, and ``extents()`` marks only the ranges that may have changed as
+data. A bitmap is lost when QEMU ends or the disk is moved. In that case ``incremental`` is false, and the
+whole disk must be read.
 
 **The guest does not depend on the reader.** Before the guest overwrites a block, QEMU copies the old content
 to a scratch file on this node. If the scratch file runs out of space or is too slow, the point in time
-becomes invalid: reading raises ``GuestError``, and the guest continues. The same happens if another operation
-needs the guest's disks (a snapshot, a migration, a resize) and the reader does not finish within some
-seconds. While the guest has the lock ``backup``, such operations are refused instead.
+becomes invalid: reading raises ``GuestError``, and the guest continues. The point also becomes invalid if
+another operation needs the guest's disks (a snapshot, a migration, a resize) and the reader does not finish
+within 5 seconds. While the guest has the lock ``backup``, such operations are refused instead.
 
 The disks of a stopped guest are read in the same way. Starting the guest ends the point.
 """

@@ -1,4 +1,4 @@
-"""Takes points in time of guests' disks, serves them to readers, and always cleans up afterwards."""
+"""Captures a guest's disks at a point in time, serves them to readers, and cleans up afterwards."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ log = logging.getLogger(__name__)
 
 SOCKET = "nbd"
 BACKUP = "backup"
-"""The ``purpose`` of a backup's point in time, and also the name of the guest's lock during a backup."""
+"""The ``purpose`` that a backup passes to ``take``. The guest's lock during a backup has the same name."""
 ENDING_S = 0.5
 _BEGIN = "begin to read the disks for "
 Wanted = Callable[[str, Disk], bool]
@@ -42,7 +42,10 @@ WATCH_S = 1.0
 END_TRIES = 3
 LEAST_FREE = 0.05
 LEAST_FREE_BYTES = 1 << 30
-"""Scratch files must leave this many bytes or the share ``LEAST_FREE`` free, whichever is less."""
+"""The free space that scratch files must leave on their file system.
+
+On a file system smaller than 20 GiB, they only have to leave 5 % free (``LEAST_FREE``).
+"""
 _BESIDE = frozenset({"stop", "shutdown", "reset", "suspend", "resume", "unlock", "notes on a snapshot"})
 """The purposes (see ``GuestManager.exclusive``) of operations that don't need the guest's disks."""
 
@@ -65,7 +68,7 @@ class PointDisk:
 
     @property
     def bitmap(self) -> str:
-        """The NBD metadata context that lists the changes since the base point; empty if there is none."""
+        """The NBD metadata context of the disk's dirty bitmap; empty unless the read is ``incremental``."""
         return f"qemu:dirty-bitmap:{self.record}" if self.record else ""
 
     def open(self, *, recorded: bool = True) -> NbdClient:
@@ -136,14 +139,17 @@ class PointsInTime:
         return self._open[vmid].point.purpose if vmid in self._open else ""
 
     def uses(self, vmid: int) -> int:
-        """Returns how many operations have needed a guest's disks so far. Starts count too."""
+        """Returns how many operations have needed a guest's disks since the daemon started.
+
+        Starting the guest counts as a use, but taking a point in time does not.
+        """
         return self._uses[vmid]
 
     async def recorded(self, vmid: int, record: str, keys: Collection[str]) -> int | None:
-        """Returns how many bytes of these disks the dirty bitmap ``record`` marks as written.
+        """Returns how many bytes the dirty bitmap ``record`` marks as written on the disks ``keys``.
 
-        The bitmap's name is ``TRACKER.POINT``. Returns ``None`` if a disk has no such bitmap. Raises
-        ``GuestError``.
+        A bitmap's name consists of the tracker's name, a dot, and the id of the point at which it started.
+        Returns ``None`` if the guest is stopped or one of the disks lacks the bitmap. Raises ``GuestError``.
         """
         guest = self._manager.running(vmid)
         if guest is None:
@@ -162,12 +168,14 @@ class PointsInTime:
         tracker: str = "",
         base: str = "",
     ) -> AsyncIterator[PointInTime]:
-        """Take a point in time of the guest's disks, which can be read until the ``with`` block ends.
+        """Capture the guest's disks at this instant. They can be read until the ``with`` block ends.
 
         ``wanted`` selects disks; CD drives and cloud-init drives are always left out. The package's docstring
-        explains ``tracker`` and ``base``. Raises ``GuestLocked`` while another reader uses the disks or a
-        backup has reserved them. Raises ``GuestError`` if the point can't be created or is lost. Other
-        exceptions from the block pass through.
+        explains ``tracker`` and ``base``.
+
+        Raises ``GuestLocked`` while another reader uses the disks or a backup has locked the guest. Raises
+        ``GuestError`` if the point can't be created or becomes invalid. Other exceptions from the block pass
+        through.
         """
         opened = await self._begin(vmid, purpose, task_log, wanted, tracker, base)
         point = opened.point
@@ -176,7 +184,7 @@ class PointsInTime:
             yield point
         except NbdError as error:
             if not point.lost and error.path != str(self._manager.starter.files.path(vmid, SOCKET)):
-                raise  # the error comes from another server, such as that of a copy
+                raise  # the error comes from another NBD server, such as the one that receives the copy
             raise GuestError(f"VM {vmid}: {await self._why(opened, error)}") from error
         finally:
             watch.cancel()
@@ -273,7 +281,7 @@ class PointsInTime:
             )  # fmt: skip
             point.at = time.time()
         await running.export(guest, server.fileno(), list(disks), usable)
-        server.close()  # only QEMU's copy stays, so readers get an error once QEMU has ended
+        server.close()  # now only QEMU has the socket open, so readers get an error once QEMU has ended
         path = self._manager.starter.files.path(point.vmid, SOCKET)
         by_blocks = running.mixes_blocks(guest)
         point.disks.update({key: PointDisk(key, path, usable.get(key, ""), by_blocks) for key in disks})
@@ -303,7 +311,11 @@ class PointsInTime:
         self._left.discard(guest.vmid)
 
     async def _give_way(self, vmid: int, purpose: str) -> None:
-        """Free a guest's disks for an operation: wait briefly for their reader, then end the point."""
+        """Make a guest's disks available to another operation by ending the point in time that uses them.
+
+        The reader first gets ``PATIENCE_S`` to finish, unless the guest is being started. The point is left
+        alone if the guest has the lock ``backup``.
+        """
         if purpose in _BESIDE or (purpose.startswith(_BEGIN) and vmid in self._open):
             return
         self._uses[vmid] += not purpose.startswith(_BEGIN)
@@ -348,5 +360,5 @@ class PointsInTime:
 
 
 def _space(files: Sequence[int]) -> tuple[os.statvfs_result, int]:
-    """Returns ``statvfs`` of the files' file system, and the bytes allocated to the files. Blocks."""
+    """Returns the ``statvfs`` result for the scratch files and the bytes that they occupy. Blocks."""
     return os.fstatvfs(files[0]), sum(os.fstat(file).st_blocks * 512 for file in files)

@@ -1,9 +1,9 @@
-"""Creates QEMU's part of a point in time: filters that save overwritten blocks, and views of the old content.
+"""Sets up the block nodes with which a running guest's QEMU preserves its disks at a point in time.
 
 Each disk gets a ``copy-before-write`` filter below its device. Before a block is overwritten for the first
 time, the filter copies it into a scratch file. A ``snapshot-access`` node (the view) reads overwritten blocks
-from the scratch file, and all others from the disk. With ``break-snapshot``, a full or slow scratch file
-invalidates the view instead of failing the guest's write.
+from the scratch file, and all others from the disk. Because of the filter's option ``break-snapshot``, a full
+or slow scratch file invalidates the view instead of failing the guest's write.
 
 The scratch file has no name, so it vanishes when QEMU closes it. The names of a point's block nodes and
 exports all begin with ``point-``, so that a later daemon can find and remove them.
@@ -29,7 +29,10 @@ from kvorum.guests.snapshots.quiesce import Quiesce
 
 SCRATCH, FILTER, VIEW = "point-scratch-", "point-filter-", "point-view-"
 SCRATCH_DEADLINE_S = 5
-"""How long a guest's write may wait for the copy of the old block. After that, reading the point fails."""
+"""How long a guest's write may wait while the old block is copied to the scratch file.
+
+After that, the write goes ahead and the point in time becomes invalid.
+"""
 GRANULARITY_BYTES = 64 << 10
 _FIRST_FD_SET = 20_000
 Command = tuple[str, Mapping[str, object] | None]
@@ -45,9 +48,9 @@ async def begin(
     record: str,
     tpm: Path | None,
 ) -> None:
-    """Begin a point in time of the disks ``keys``. Appends the scratch files to ``files``.
+    """Start preserving the disks ``keys`` as they are now. Appends the new scratch files to ``files``.
 
-    ``record`` is the name for the dirty bitmaps that start at this instant; if it is empty, none are created.
+    If ``record`` is not empty, each disk gets a dirty bitmap of this name that starts at the same instant.
     ``tpm`` is the path of the TPM's state file. Raises ``GuestError``; the caller must then call ``end``.
     """
     monitor = guest.monitor
@@ -75,7 +78,7 @@ async def begin(
         commands.append(("transaction", {"actions": actions}))
     if still.runs and tpm is None:
         commands.append(("cont", None))
-    await _execute(monitor, commands)  # one batch, so that no round trip lengthens the pause
+    await _execute(monitor, commands)  # sent as one batch, to keep the guest's pause short
     if tpm is not None:
         files.append(await asyncio.to_thread(_copy, tpm, scratch))
         await _open(monitor, "tpmstate0", files[-1].fileno(), VIEW)
@@ -84,8 +87,8 @@ async def begin(
 async def export(guest: RunningGuest, server: int, keys: Sequence[str], records: Mapping[str, str]) -> None:
     """Serve the disks' point-in-time views over NBD, on the listening socket ``server``.
 
-    ``records`` maps disk keys to the names of the dirty bitmaps to export too. Does nothing if ``keys`` is
-    empty. Raises ``GuestError``.
+    ``records`` maps a disk's key to the name of a dirty bitmap that is exported with the disk. Does nothing
+    if ``keys`` is empty. Raises ``GuestError``.
     """
     if not keys:
         return
@@ -100,7 +103,7 @@ async def export(guest: RunningGuest, server: int, keys: Sequence[str], records:
             node = {"driver": "snapshot-access", "node-name": view, "file": FILTER + key, "discard": "unmap"}
             commands.append(("blockdev-add", node))
         arguments: dict[str, object] = {"type": "nbd", "id": view, "node-name": view, "name": key}
-        # The view can't be written. But only a writable export offers trim, which ``NbdClient.forget`` sends.
+        # The view itself rejects writes. The export is writable only because ``NbdClient.forget`` needs trim.
         arguments["writable"] = key != "tpmstate0"
         if key in records:
             arguments["bitmaps"] = [{"node": _disk_node(present, key), "name": records[key]}]
@@ -109,19 +112,20 @@ async def export(guest: RunningGuest, server: int, keys: Sequence[str], records:
 
 
 def mixes_blocks(guest: RunningGuest) -> bool:
-    """Returns whether the guest's QEMU has a bug that mixes new data into a read of a point in time.
+    """Returns whether the guest's QEMU may wrongly return new data when a point in time is read.
 
-    In QEMU 7.2, the bug affects a read of several blocks if the guest has overwritten the first block but not
-    a later one. The Debian package requires QEMU 9, but ``kvorum serve`` also runs on Debian 12.
+    QEMU 7.2 has this bug. It occurs when one read spans several blocks, and the guest has overwritten the
+    first block but not a later one. Every version before 9 is assumed to have it. Kvorum's Debian package
+    requires QEMU 9, but ``kvorum serve`` also runs on Debian 12, which has QEMU 7.2.
     """
     major = guest.record.version.partition(".")[0]
     return not major.isdigit() or int(major) < 9
 
 
 async def end(monitor: Monitor) -> None:
-    """Remove everything that ``begin`` and ``export`` have added, even if an earlier daemon called them.
+    """Remove the block nodes and exports of a point in time, even if an earlier daemon created them.
 
-    Can be called again. Raises ``QmpError``.
+    The dirty bitmaps stay. Can be called again. Raises ``QmpError``.
     """
     present = await block_nodes.present(monitor)
     if not any(name.startswith((SCRATCH, FILTER, VIEW)) for name in present):
@@ -142,11 +146,9 @@ async def records(monitor: Monitor, keys: Sequence[str]) -> dict[str, dict[str, 
 
 
 async def forget(monitor: Monitor, keys: Sequence[str], tracker: str, but: str = "") -> frozenset[str]:
-    """Remove a tracker's dirty bitmaps, except the one named ``but``.
+    """Remove a tracker's dirty bitmaps, except the one whose name is given in ``but``.
 
-    Returns the keys of the disks that have the bitmap ``but``.
-
-    Raises ``QmpError``.
+    Returns the keys of the disks that have this remaining bitmap. Raises ``QmpError``.
     """
     present = await block_nodes.present(monitor)
     found = _records(present, keys)
@@ -189,7 +191,7 @@ def _drive(key: str, node: str) -> dict[str, object]:
 
 
 def _disk_node(present: Collection[str], key: str) -> str:
-    """Returns the node with the disk's own data, which may be below a filter."""
+    """Returns the name of the block node that holds a disk's data, ignoring any filter above it."""
     for name in block_nodes.names(key):
         if name in present:
             return name
@@ -197,12 +199,12 @@ def _disk_node(present: Collection[str], key: str) -> str:
 
 
 async def _open(monitor: Monitor, key: str, descriptor: int, prefix: str, *then: Command) -> None:
-    """Have QEMU open an unnamed file as a block node by its descriptor, then run the commands ``then``."""
+    """Have QEMU open a file descriptor as a block node, and then run the commands in ``then``."""
     number = _FIRST_FD_SET + fd_set(key)
     await monitor.give(descriptor, "add-fd", {"fdset-id": number})
     node = {"driver": "file", "node-name": prefix + key, "filename": f"/dev/fdset/{number}"}
-    # The file ends with QEMU, so it need not be durable. Otherwise QEMU would sync it before closing it, and
-    # stop the guest meanwhile.
+    # The file vanishes when QEMU closes it, so it need not be durable. Without ``no-flush``, QEMU would sync
+    # the file before closing it, and the guest would stall meanwhile.
     cache = {"direct": False, "no-flush": True}
     opening: Command = ("blockdev-add", {**node, "discard": "unmap", "cache": cache})
     remove: Command = ("remove-fd", {"fdset-id": number})  # the node has its own descriptor

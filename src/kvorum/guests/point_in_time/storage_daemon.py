@@ -1,4 +1,4 @@
-"""Serves disk images by NBD without a guest. Each use has its own qemu-storage-daemon."""
+"""Serves disk images over NBD without a guest. Every call of ``serving`` runs its own qemu-storage-daemon."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _ENVIRONMENT = {
 
 
 def node(source: Source, *, read_only: bool = True) -> dict[str, object]:
-    """Returns the description of an image as a block node."""
+    """Returns the ``--blockdev`` options that open an image as a block node."""
     protocol = protocol_of(source.path)
     file = {"driver": protocol, "filename": str(source.path), "read-only": read_only, "discard": "unmap"}
     return {"driver": source.format, "read-only": read_only, "discard": "unmap", "file": file}
@@ -37,7 +37,10 @@ def node(source: Source, *, read_only: bool = True) -> dict[str, object]:
 
 @contextlib.contextmanager
 def listening(path: Path) -> Iterator[socket.socket]:
-    """Create a listening Unix socket for ``serving`` that only this user can reach. Replaces an old one."""
+    """Create a listening Unix socket for ``serving``, and replace any old socket at ``path``.
+
+    Only the current user can connect to it.
+    """
     _make_way(path)
     with socket.socket(socket.AF_UNIX) as server:
         server.bind(str(path))
@@ -64,13 +67,14 @@ async def serving(
     credentials: str = "",
     control: Path | None = None,
 ) -> AsyncIterator[None]:
-    """Export block nodes over NBD on a listening socket, each under its name, while the context is open.
+    """Run a qemu-storage-daemon that exports ``nodes`` over NBD until the ``with`` block ends.
 
-    ``objects`` are further QEMU objects, such as keys. ``credentials`` is the id of the TLS credentials that
+    ``server`` is the listening socket. Each block node is exported under its key in ``nodes``. ``objects``
+    are additional QEMU objects, such as TLS keys. ``credentials`` is the id of the TLS credentials that
     clients need. ``control`` is the path of a socket for QMP commands.
 
-    If the ``with`` block raises ``GuestError`` and the server has failed, for example because it could not
-    open an image, the server's message is added to the error.
+    The qemu-storage-daemon may fail, for example because it can't open an image. If the ``with`` block then
+    raises ``GuestError``, the program's output is added to that error.
     """
     descriptor = server.fileno()
     arguments = [word for each in objects for word in ("--object", each)]
@@ -96,7 +100,7 @@ async def serving(
         except OSError as error:
             raise GuestError(f"'{PROGRAM}' can't be run: {error.strerror}") from error
         for own in passed:
-            own.close()  # only the server's own copy stays, so clients get an error once the server has died
+            own.close()  # now only the server has the socket open, so clients get an error if it dies
         try:
             yield
         except GuestError as error:

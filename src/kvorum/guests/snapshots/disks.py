@@ -1,8 +1,8 @@
 """Creates, rolls back and deletes the snapshots of a guest's disks.
 
-QEMU itself takes the snapshot of a volume that it has open, if the volume's storage requires that
-(``SnapshotBy``). QEMU uses one transaction for all such volumes, so their snapshots are from the same
-instant. The storage takes the snapshots of all other volumes.
+Some storages leave snapshots to QEMU while the guest is running (see ``SnapshotBy``). QEMU takes the
+snapshots of all such volumes in one transaction, so they are from the same instant. In all other cases, the
+storage takes the snapshot.
 """
 
 from __future__ import annotations
@@ -22,7 +22,10 @@ from kvorum.storage import SnapshotBy, StorageKind, Storages
 
 STORAGE_DEADLINE_S = 30.0
 QEMU_DEADLINE_S = 600.0
-"""How long QEMU may take to write a snapshot's tables. With many TiB, the guest is paused for minutes."""
+"""How long QEMU may take to create or delete a snapshot inside the disk images.
+
+QEMU has to write the images' tables, which pauses the guest for minutes if the disks have many TiB.
+"""
 
 
 class Disks:
@@ -60,11 +63,17 @@ class Disks:
                 await kind.check_rollback(volume, name)
 
     def needs_quiesce(self, disks: Mapping[str, Disk]) -> bool:
-        """Returns whether the guest must be paused, which is so if a storage takes any of the snapshots."""
+        """Returns whether the guest must be paused while its disks are snapshotted.
+
+        A pause is needed if at least one snapshot is taken by a storage instead of QEMU.
+        """
         return any(self._key(kind, volume) is None for kind, volume in self._volumes(disks))
 
     async def take(self, disks: Mapping[str, Disk], name: str) -> None:
-        """Take the snapshot of every disk. Raises ``KvorumError``; then some disks may have the snapshot."""
+        """Take a snapshot of every disk.
+
+        Raises ``KvorumError``. After an error, some of the disks may already have the snapshot.
+        """
         actions = []
         for kind, volume in self._volumes(disks):
             key = self._key(kind, volume)
@@ -77,7 +86,7 @@ class Disks:
             await self._guest.monitor.execute("transaction", {"actions": actions}, deadline_s=QEMU_DEADLINE_S)
 
     async def roll_back(self, disks: Mapping[str, Disk], name: str, log: TaskLog) -> None:
-        """Roll back every disk, while no QEMU uses them. Raises ``KvorumError``. Can be repeated."""
+        """Roll back every disk. No QEMU may be using the disks. Raises ``KvorumError``. Can be repeated."""
         for kind, volume in self._volumes(disks):
             log.line(f"rolling back to '{name}': '{volume}'")
             await kind.rollback(volume, name)

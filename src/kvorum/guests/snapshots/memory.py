@@ -1,9 +1,9 @@
-"""Saves a running guest's memory to a volume and loads it again, by QEMU's migration to a file.
+"""Saves a running guest's memory to a volume and loads it again, using QEMU's migration to a file.
 
-With ``mapped-ram`` each page has a fixed place in the file. So the file is never larger than the memory, even
-if the guest continues to write, and empty pages use no space (QEMU's docs/devel/migration/mapped-ram, since
-9.0). The guest runs until ``pre-switchover``. Then it is paused, so that its memory and its disks are saved
-at the same instant.
+The migration capability ``mapped-ram`` gives each page a fixed offset in the file. So the file is never
+larger than the memory, even if the guest continues to write, and empty pages use no space (QEMU's
+docs/devel/migration/mapped-ram, since 9.0). The guest runs until the migration reaches the state
+``pre-switchover``. Then the guest is paused, so that its memory and its disks are saved at the same instant.
 """
 
 from __future__ import annotations
@@ -25,15 +25,19 @@ FINISH_DEADLINE_S = 60.0
 CANCEL_DEADLINE_S = 20.0
 LOAD_BASE_S = 120.0
 LOAD_MIB_S = 10.0
-"""The slowest accepted rate for loading memory. With ``LOAD_BASE_S``, it determines the deadline."""
+"""The slowest accepted rate for loading memory. The deadline allows for this rate, plus ``LOAD_BASE_S``."""
 MAX_PASSES = 8
-"""The number of passes over the memory after which the guest is paused, so that saving can finish."""
+"""How many passes over the memory QEMU may make while the guest runs.
+
+A guest that needs more passes changes its memory faster than QEMU can save it. Such a guest is paused, so
+that saving can finish.
+"""
 _FULL_RATE = 1 << 40
 _ENDED = frozenset({"completed", "failed", "cancelled"})
 _SAVING = {"events": True, "pause-before-switchover": True, "mapped-ram": True, "multifd": False,
            "auto-converge": False}  # fmt: skip
 _AT_REST = frozenset({"pause-before-switchover", "mapped-ram"})
-"""Capabilities that are switched off after saving or loading, because live migration expects them off."""
+"""The migration capabilities to switch off after saving or loading. Live migration expects them to be off."""
 
 
 class Saving:
@@ -46,12 +50,12 @@ class Saving:
     async def until_still(self, path: Path) -> None:
         """Save memory while the guest runs. Returns once the guest is paused, before the last pages are sent.
 
-        Raises ``GuestError`` if QEMU fails, for example without free space, or if there is no progress for 60
-        s.
+        Raises ``GuestError`` if QEMU makes no progress for 60 seconds, or if it fails, for example because
+        the storage is full.
         """
         monitor = self._monitor
-        # This comes first, because QEMU refuses mapped-ram together with the TLS keys of an earlier
-        # migration.
+        # Clear the TLS credentials first. An earlier migration may have left them set, and QEMU refuses to
+        # combine TLS with mapped-ram.
         await monitor.execute(
             "migrate-set-parameters", {"tls-creds": "", "max-bandwidth": _FULL_RATE, "downtime-limit": 300}
         )
@@ -106,7 +110,7 @@ class Saving:
 
 
 async def give_up(monitor: Monitor) -> None:
-    """Cancel the saving of memory in any state, and reset QEMU's migration settings."""
+    """Cancel the saving of memory if it is still under way, and reset QEMU's migration capabilities."""
     async with monitor.listen("MIGRATION") as events:
         status = (await monitor.execute("query-migrate")).get("status", "none")
         if status not in _ENDED and status != "none":
@@ -120,9 +124,9 @@ async def give_up(monitor: Monitor) -> None:
 
 
 async def load(monitor: Monitor, path: Path, memory_mib: int, say: Callable[[str], None]) -> None:
-    """Load memory into a QEMU that waits for it (``-incoming defer``). The guest is paused afterwards.
+    """Load saved memory into a QEMU that was started with ``-incoming defer``. The guest stays paused.
 
-    Raises ``GuestError`` if QEMU fails, or if it takes too long for the memory's size.
+    Raises ``GuestError`` if QEMU fails or misses the deadline, which grows with the size of the memory.
     """
     say("loading memory")
     await _capabilities(monitor, {"events": True, "mapped-ram": True})

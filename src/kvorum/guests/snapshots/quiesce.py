@@ -1,8 +1,8 @@
 """Pauses a guest or freezes its file systems for a moment, while a snapshot or copy of its disks is taken.
 
-In every case, the guest is resumed and its file systems are thawed afterwards. If QEMU or the agent does not
-answer, this is retried as long as QEMU runs. If the daemon dies meanwhile, the next one finds a mark in the
-guest's record (``RunRecord.standing``) and resumes the guest.
+Afterwards, the guest is resumed and its file systems are thawed, even if the operation has failed. If QEMU or
+the guest agent does not answer, the attempt is repeated for as long as QEMU runs. If the daemon dies
+meanwhile, the next daemon sees the flag ``RunRecord.standing`` and resumes the guest.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class Quiesce:
         return self._ran
 
     async def freeze(self) -> None:
-        """Have the guest's agent freeze the file systems. Continues if there is no agent or it fails."""
+        """Have the guest agent freeze the file systems. A missing or failing agent is not an error."""
         if not (self._ran and self._guest.config.agent.freezes):
             return
         self._frozen = True
@@ -71,7 +71,7 @@ class Quiesce:
             await self._guest.pause()
 
     def stay(self) -> None:
-        """Leave the guest paused at the end, because the caller decides what happens to it."""
+        """Leave the guest paused when the ``with`` block ends. The caller must then resume or stop it."""
         self._ran = False
 
     async def _go_on(self) -> None:
@@ -85,7 +85,7 @@ class Quiesce:
 async def go_on(manager: GuestManager, guest: RunningGuest, said: TaskLog, *, frozen: bool = False) -> None:
     """Resume a paused guest, and thaw its file systems if they are frozen.
 
-    If QEMU or the agent fails, logs a warning and retries as long as QEMU runs.
+    If QEMU or the guest agent fails, logs a warning and retries in the background for as long as QEMU runs.
     """
 
     async def resume() -> None:
@@ -110,7 +110,10 @@ async def go_on(manager: GuestManager, guest: RunningGuest, said: TaskLog, *, fr
 
 
 async def _go_on_later(manager: GuestManager, guest: RunningGuest) -> None:
-    """Keep trying to resume a guest, between other operations, until this succeeds or QEMU has ended."""
+    """Try to resume a guest every ``LATER_S`` seconds, until this succeeds or QEMU has ended.
+
+    Each attempt takes the guest's mutex, so it can't disturb another operation.
+    """
     while manager.running(guest.vmid) is guest and guest.record.standing:
         await asyncio.sleep(LATER_S)
         try:
@@ -142,7 +145,7 @@ def _note(manager: GuestManager, guest: RunningGuest, standing: bool) -> None:
 
 
 async def insist(work: Callable[[], Awaitable[None]]) -> None:
-    """Call ``work`` up to three times while QEMU refuses or times out. Raises the last error."""
+    """Call ``work``, and retry if QEMU refuses or times out. Raises the error of the third failed attempt."""
     for left in reversed(range(TRIES)):
         try:
             await work()

@@ -1,9 +1,10 @@
 """Takes snapshots of guests, rolls back to them and deletes them, and completes interrupted operations.
 
-Each operation begins with a write to the store that records it in the configuration (``tree``). It ends with
-a second write, which commits it. If taking a snapshot is interrupted between the two writes, the partial
-snapshot is removed. A rollback or a deletion can't be undone, so an interrupted one is completed instead: at
-once if possible, otherwise by the next daemon or when the storage is available again.
+Each operation writes the guest's configuration twice. The first write records that the operation has begun
+(see ``tree``), and the second write commits it. If taking a snapshot is interrupted between the two writes,
+the partial snapshot is removed. A rollback or a deletion can't be undone, so an interrupted one is completed
+instead. This happens at once if possible, and otherwise when the daemon restarts or the storage is available
+again.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ class Snapshots(Settler):
     # Taking
 
     def check_taking(self, vmid: int, name: str) -> GuestConfig:
-        """Raise ``KvorumError`` if no snapshot with this name can be taken. Changes nothing."""
+        """Raise ``KvorumError`` if a snapshot with this name can't be taken. Changes nothing."""
         self._manager.check_quorum()
         config = self._registry.config(vmid)
         self._manager.check_unlocked(config)
@@ -69,7 +70,7 @@ class Snapshots(Settler):
     ) -> None:
         """Take a snapshot of all disks at one instant. ``with_memory`` adds a running guest's memory.
 
-        The guest continues to run. Raises ``KvorumError``; then nothing is left behind.
+        The guest continues to run. If this fails, removes the partial snapshot and raises ``KvorumError``.
         """
         async with (
             self._manager.exclusive(vmid, f"snapshot '{name}'"),
@@ -102,7 +103,10 @@ class Snapshots(Settler):
             log.line(f"snapshot '{name}' of VM {vmid} is taken")
 
     def _check_memory(self, config: GuestConfig) -> None:
-        """Raise ``GuestError`` if a rollback would combine the saved memory with a newer disk."""
+        """Raise ``GuestError`` if a snapshot with memory would have to leave out one of the disks.
+
+        A rollback would not reset that disk, so its content would no longer match the saved memory.
+        """
         for key, disk in tree.left_out(config).items():
             raise GuestError(
                 f"VM {config.vmid}: can't create a snapshot with memory: {key} is '{disk.file}', which "
@@ -122,7 +126,11 @@ class Snapshots(Settler):
     async def _take_with_memory(
         self, guest: RunningGuest, config: GuestConfig, name: str, under_way: VolumeOperation, log: TaskLog
     ) -> dict[str, str]:
-        """Save the memory while the guest runs. Then pause it, snapshot the disks, and save the rest."""
+        """Take a snapshot of a running guest's disks and memory. Returns the settings for the saved memory.
+
+        Most of the memory is saved while the guest runs. Then the guest is paused, the disks are snapshotted,
+        and the remaining memory is saved.
+        """
         volume, path = await make_state(self._manager, self._storages, config, name, under_way.reserving, log)
         disks = Disks(self._storages, guest.vmid, guest)
         began = time.monotonic()
@@ -162,15 +170,15 @@ class Snapshots(Settler):
         """Roll back a guest. If it is running, it is stopped first.
 
         If the snapshot has memory and includes all drives, the guest then resumes from that memory. Otherwise
-        it stays off. Raises ``KvorumError``. Once the rollback is recorded in the configuration, it is always
-        completed, if necessary later.
+        the guest stays off. Raises ``KvorumError``. Once the rollback is recorded in the configuration, it is
+        never undone. If it fails after that, it is retried until it is complete.
         """
         async with self._manager.exclusive(vmid, f"rollback to '{name}'"):
             config, found = await self.check_rollback(vmid, name)
             try:
                 await self._registry.replace(config, tree.marked(config, name, Step.ROLL_BACK), who=who)
             finally:
-                # Even if the write's result is unknown: a rollback that was recorded must be completed.
+                # A write that raised an error may still have recorded the rollback, which must then finish.
                 await to_its_end(self._settle(vmid, log))
             now = self._registry.config(vmid)
             if now.lock == Step.ROLL_BACK.lock:
@@ -234,10 +242,11 @@ class Snapshots(Settler):
         return config
 
     async def delete(self, vmid: int, name: str, *, force: bool = False, who: str, log: TaskLog) -> None:
-        """Delete a snapshot and its saved memory. The snapshot's parent becomes its children's parent.
+        """Delete a snapshot and its saved memory. Its child snapshots are attached to its parent.
 
-        Raises ``KvorumError`` if a disk's snapshot can't be deleted; the rest is tried again every minute.
-        With ``force``, the snapshot is removed from the configuration despite such errors.
+        Raises ``KvorumError`` if the snapshot can't be deleted from one of the disks. The deletion is then
+        retried every minute. With ``force``, the snapshot is removed from the configuration despite such
+        errors.
         """
         async with self._manager.exclusive(vmid, f"deletion of snapshot '{name}'"):
             config = self.check_deleting(vmid, name)
@@ -262,7 +271,7 @@ class Snapshots(Settler):
             await self._registry.replace(config, tree.deleted(config, found.name), who="root@pam")
 
     async def _unlock(self, vmid: int) -> None:
-        """Unlock the guest, so that it can be used until a failed snapshot deletion is retried."""
+        """Unlock the guest after a snapshot's deletion has failed, so that it is usable until the retry."""
         config = self._registry.config(vmid)
         if config.lock == Step.DELETE.lock:
             await self._registry.replace(config, tree.unlocked(config), who="root@pam")
@@ -289,10 +298,10 @@ class Snapshots(Settler):
 
     async def _settle(self, vmid: int, log: TaskLog) -> None:
         """Complete or undo one guest's recorded operations. If it fails, logs a warning and retries later."""
-        await alive(self._manager, vmid)  # after QEMU's end, the storage handles its disks
+        await alive(self._manager, vmid)  # wait for a dying QEMU, so the storage can take over its disks
         try:
-            # The store acknowledges this empty transaction after all earlier ones. So a write that is still
-            # not visible afterwards has failed.
+            # The operation's last write may still be in flight. The store acknowledges this empty transaction
+            # after all earlier ones, so if that write isn't visible then, it has failed.
             await self._store.transact((), who="root@pam")
             for found in tree.snapshots(self._registry.config(vmid)).values():
                 config = self._registry.config(vmid)

@@ -37,8 +37,7 @@ async def make_state(
 ) -> tuple[VolumeId, Path]:
     """Create a volume to which the guest's QEMU can save its memory. Returns the volume's id and path.
 
-    The volume is created on ``storage``, or else on the guest's ``vmstatestorage``, or else on the storage of
-    its first disk.
+    The volume is created on ``storage``. If that is empty, ``place`` chooses the storage.
     """
     vmid, kind = config.vmid, storages.get(storage or place(config))
     if not kind.capabilities.owners:
@@ -65,7 +64,10 @@ async def saving(guest: RunningGuest, log: TaskLog) -> AsyncIterator[Saving]:
 
 
 def kept_in(volume: VolumeId, guest: RunningGuest, config: GuestConfig) -> dict[str, str]:
-    """Returns the settings that record saved memory, and the machine type and CPU that can resume it."""
+    """Returns the settings that describe saved memory.
+
+    They name the memory's volume, and the machine type and CPU model that QEMU needs to load it.
+    """
     return {
         "vmstate": str(volume),
         "runningmachine": guest.record.machine,
@@ -86,6 +88,10 @@ async def begin_qemu(manager: GuestManager, config: GuestConfig, machine: str, c
 
 
 def place(config: GuestConfig) -> str:
-    """Returns the storage for a guest's memory if the user names none."""
+    """Returns the default storage for a guest's saved memory.
+
+    This is the guest's ``vmstatestorage`` if it is set, or else the storage of its first disk. A guest with
+    neither uses ``local``.
+    """
     volumes = [disk.volume for disk in tree.disks(config).values() if disk.volume is not None]
     return config.text("vmstatestorage") or (volumes[0].storage if volumes else "local")

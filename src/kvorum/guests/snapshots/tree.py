@@ -1,10 +1,12 @@
 """Reads and changes a guest's snapshots in its configuration. Pure.
 
-Each snapshot has a section that contains the guest's settings when the snapshot was taken, ``parent`` (the
-snapshot before it), ``snaptime``, and its notes as comments. If it includes memory, it also has ``vmstate``,
-``runningmachine`` and ``runningcpu``. ``snapstate`` records an operation that is under way, and is written
-before anything else is changed. After an interruption, ``prepare`` is undone, while ``delete`` and
-``rollback`` are completed.
+Each snapshot has its own section, with a copy of the guest's settings from when the snapshot was taken. The
+section also contains ``parent`` (the preceding snapshot), ``snaptime``, and the snapshot's notes as comments.
+A snapshot with memory adds ``vmstate``, ``runningmachine`` and ``runningcpu``.
+
+An operation on a snapshot sets ``snapstate`` in the section before it changes anything else. After an
+interruption, this value tells the daemon what to do: ``prepare`` (taking the snapshot) is undone, while
+``delete`` and ``rollback`` are completed.
 """
 
 from __future__ import annotations
@@ -28,12 +30,12 @@ _OWN = frozenset({
     "description", "parent", "runningcpu", "runningmachine", "running-nets-host-mtu", "snapstate", "snaptime",
     "vmstate",
 })  # fmt: skip
-"""Settings of a section that describe the snapshot and not the guest."""
+"""The keys in a snapshot's section that describe the snapshot itself instead of the guest."""
 _LEFT_OUT = _OWN | {"lock", "template"}
 
 
 class Step(Enum):
-    """An operation on a snapshot, with its ``snapstate`` and the guest's lock."""
+    """An operation on a snapshot. Its value is a pair: the snapshot's ``snapstate`` and the guest's lock."""
 
     TAKE = ("prepare", "snapshot")
     ROLL_BACK = ("rollback", "rollback")
@@ -87,7 +89,10 @@ class Snapshot:
 
     @property
     def wakes(self) -> bool:
-        """Whether a rollback resumes the guest: the snapshot has memory, and includes all drives."""
+        """Whether a rollback resumes the guest.
+
+        It does if the snapshot has memory and includes all drives.
+        """
         return self.memory is not None and not self.left_out
 
     @property
@@ -122,9 +127,10 @@ def snapshots(config: GuestConfig) -> dict[str, Snapshot]:
 
 
 def unsettled(config: GuestConfig) -> bool:
-    """Returns whether a snapshot has a recorded operation, under way or interrupted.
+    """Returns whether an operation on one of the guest's snapshots is under way or was interrupted.
 
-    A starting daemon calls this for every guest, so it only searches the lines and parses no sections.
+    The daemon calls this for every guest when it starts. To be fast, it only searches the lines for
+    ``snapstate`` and parses no sections.
     """
     return any("snapstate" in line for line in config.document.lines)
 
@@ -197,12 +203,12 @@ def taken(config: GuestConfig, name: str, memory: Mapping[str, str]) -> GuestCon
 
 
 def given_up(config: GuestConfig, name: str) -> GuestConfig:
-    """Remove a snapshot that was not completed."""
+    """Returns the configuration without an incomplete snapshot, and without the lock."""
     return _with(config, name, {}, "").edit({}, _locked(config))
 
 
 def marked(config: GuestConfig, name: str, step: Step) -> GuestConfig:
-    """Record that a snapshot is being deleted, or that the guest is being rolled back to it."""
+    """Returns the configuration with a deletion or a rollback recorded in ``snapstate`` and in the lock."""
     found = snapshot(config, name)
     return _with(config, name, {**found.settings, "snapstate": step.state}, found.description).edit(
         {"lock": step.lock}
@@ -210,17 +216,18 @@ def marked(config: GuestConfig, name: str, step: Step) -> GuestConfig:
 
 
 def unlocked(config: GuestConfig) -> GuestConfig:
-    """Remove the lock of a snapshot operation. ``snapstate`` stays in the snapshot's section."""
+    """Returns the configuration without the lock of a snapshot operation. ``snapstate`` is kept."""
     return config.edit({}, _locked(config))
 
 
 def rolled_back(config: GuestConfig, name: str, generation: str) -> GuestConfig:
-    """Restore the settings of a snapshot. Volumes that were added since then become ``unused``.
+    """Returns the configuration after a rollback, with the settings of the snapshot.
 
-    The notes, the unused volumes and ``protection`` stay as they are.
+    Volumes that were added after the snapshot become ``unused``. The guest's notes, its unused volumes and
+    ``protection`` stay as they are.
 
-    ``generation`` is the new value of ``vmgenid``, if the guest has one. It tells the guest that it was
-    rolled back. Raises ``GuestConfigError`` if the section has errors.
+    If the guest has a ``vmgenid``, it is set to ``generation``. The new value tells the guest's operating
+    system that it was rolled back. Raises ``GuestConfigError`` if the snapshot's section has errors.
     """
     found = snapshot(config, name)
     if wrong := next((fault for fault in read(config.document, name).faults if fault.essential), None):
@@ -242,9 +249,9 @@ def rolled_back(config: GuestConfig, name: str, generation: str) -> GuestConfig:
 
 
 def deleted(config: GuestConfig, name: str) -> GuestConfig:
-    """Returns the configuration without a snapshot.
+    """Returns the configuration after the snapshot ``name`` is deleted.
 
-    The snapshot's parent becomes the parent of its children. Volumes that only this snapshot named become
+    Its child snapshots are attached to its parent. Volumes that appeared only in this snapshot become
     ``unused``.
     """
     found = snapshot(config, name)
@@ -261,7 +268,7 @@ def deleted(config: GuestConfig, name: str) -> GuestConfig:
 
 
 def described(config: GuestConfig, name: str, description: str) -> GuestConfig:
-    """Replace the notes of a snapshot."""
+    """Returns the configuration with new notes for a snapshot."""
     return _with(config, name, snapshot(config, name).settings, description)
 
 
@@ -279,7 +286,10 @@ def _with(config: GuestConfig, name: str, settings: Mapping[str, str], descripti
 
 
 def _locked(config: GuestConfig) -> frozenset[str]:
-    """Returns the keys to delete: ``{"lock"}`` if a snapshot operation has locked the guest, else none."""
+    """Returns the keys to delete in order to remove a snapshot operation's lock.
+
+    The result is ``{"lock"}``, or empty if the guest has no such lock.
+    """
     return frozenset({"lock"} if config.lock in {step.lock for step in Step} else ())
 
 
@@ -289,7 +299,10 @@ def _child_of(settings: Mapping[str, str], parent: str) -> dict[str, str]:
 
 
 def _keeping(config: GuestConfig, drives: Iterable[Disk]) -> GuestConfig:
-    """Add each of these drives as ``unusedN`` if the guest owns its volume and no setting names it."""
+    """Returns the configuration with an ``unusedN`` entry for the volume of each of these drives.
+
+    Skips a volume if the guest does not own it, or if a setting already names it.
+    """
     waiting = [Disk.parse(v) for k, v in config.pending.changes.items() if is_disk_key(k)]
     named = {disk.file for disk in (*config.disks.values(), *config.unused.values(), *waiting)}
     for disk in drives:

@@ -1,7 +1,7 @@
 """Creates the volumes of a guest's new and imported disks.
 
-``Making`` records each volume in the ``VolumeOperation`` before it creates it. If no guest's configuration
-names the volume in the end, the operation removes it.
+Before ``Making`` creates a volume, it records the volume in the current ``VolumeOperation``. When that
+operation ends, the volume is removed again unless a guest's configuration names it.
 """
 
 from __future__ import annotations
@@ -41,9 +41,10 @@ Log = Callable[[str], None]
 
 
 def generated(vmid: int, changes: Mapping[str, str], prefix: str = MAC_PREFIX) -> dict[str, str]:
-    """Returns the settings with generated values: missing MAC addresses, and a UUID for ``vmgenid: 1``.
+    """Returns the settings with their generated values filled in.
 
-    Replaces a password by its hash.
+    A network card without a MAC address gets a random one, ``vmgenid: 1`` becomes a UUID, and the cloud-init
+    password is replaced by its hash. The alias ``cdrom`` becomes ``ide2``.
     """
     result = _spelled_out(changes)
     if changes.get("vmgenid") == "1":
@@ -81,7 +82,10 @@ def new_identity(qemu_version: str) -> dict[str, str]:
 
 
 def _whole_kib(size_bytes: float) -> int:
-    """Round up to whole KiB, so that the size has a unit and every image format accepts it."""
+    """Returns the size rounded up to a multiple of 1024 bytes.
+
+    Every image format accepts such a size, and the configuration can show it with a unit such as ``K``.
+    """
     return -int(-size_bytes // 1024) * 1024
 
 
@@ -148,7 +152,10 @@ class Making:
         return disk.with_volume(made, size)
 
     async def _sized(self, disk: Disk, volume: VolumeId) -> Disk:
-        """Add the option ``size`` to a CD drive, since clients expect it. A missing image gets no size."""
+        """Returns a CD drive with the option ``size``, which API clients expect.
+
+        The option is left out if the image's size can't be read, for example because the image is missing.
+        """
         options = {key: value for key, value in disk.options.items() if key != "size"}
         with contextlib.suppress(KvorumError, TimeoutError):
             async with asyncio.timeout(_SIZE_DEADLINE_S):
@@ -157,7 +164,7 @@ class Making:
         return replace(disk, options=options)
 
     async def _state(self, key: str, disk: Disk, kind: StorageKind) -> Disk:
-        """Create a volume for the firmware or the TPM. It has a fixed size; a requested size is ignored."""
+        """Create a fixed-size volume for the UEFI variables or the TPM's state. Ignores a requested size."""
         format, reserving = disk.options.get("format"), self._under_way.reserving
         if key == "tpmstate0":
             if format not in (None, "raw"):
@@ -185,7 +192,10 @@ class Making:
 
 
 def source_of(storages: Storages, text: str) -> Path | Part:
-    """Returns the source that ``import-from`` names: a volume or a path, or a disk inside an OVA. Blocks."""
+    """Returns the image that ``import-from`` refers to. Blocks.
+
+    ``text`` is a volume id or an absolute path. It may also point to a disk inside an OVA archive.
+    """
     if not text.startswith("/"):
         return storages.importable(VolumeId.parse(text))
     path = Path(text)

@@ -10,9 +10,9 @@ from kvorum.store import Store
 
 
 def guests_naming(store: Store, storages: Storages, volume: VolumeId) -> set[str]:
-    """Returns the paths of the configurations that name a volume, in any section.
+    """Returns the paths of the configurations that name a volume, even in a snapshot or a pending change.
 
-    Looks at the guests of this node, or at those of all nodes if the storage is shared.
+    Searches the guests of all nodes if the volume's storage is shared, and otherwise only this node's guests.
     """
     shared = any(entry.id == volume.storage and entry.shared for entry in storages.config().entries)
     named = re.compile(rf"(?<![\w.-]){re.escape(str(volume))}(?![\w.-])")

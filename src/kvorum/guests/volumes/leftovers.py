@@ -1,8 +1,9 @@
-"""Lists and removes what interrupted operations and former guests have left on this node.
+"""Lists and removes leftovers: what interrupted operations and former guests have left on this node.
 
-Interrupted operations have a record. They are finished automatically: when the daemon starts, when the node
-gets quorum, and every minute (``core.recovery``). The list shows what still waits, and why. It also shows
-leftovers that have no record: volumes that no guest uses, and locks that no task holds.
+An interrupted operation leaves a record on disk, so the node cleans up after it automatically. The node tries
+when the daemon starts, when it gains quorum, and every minute (``core.recovery``). The list of leftovers
+shows which clean-ups are still waiting, and why. It also shows leftovers that have no record: volumes that no
+guest uses, and locks that no task holds.
 """
 
 from __future__ import annotations
@@ -27,8 +28,10 @@ from kvorum.storage import HalfMade, Storages, Volume
 
 Say = Callable[[str], None]
 _MADE_HERE = re.compile(r".*[:/](?:vm|base)-\d+-(?:disk-\d+|cloudinit|state-[\w-]+)(?:\.[a-z0-9]+)?")
-"""The names that Kvorum gives to guests' volumes. Users and programs choose other names: the Kubernetes CSI
-plugin keeps ``vm-9998-pvc-…`` under an id that is no VM.
+"""Matches the names that Kvorum gives to guests' volumes.
+
+Volumes with other names were created by users or other programs, and are never reported as unused. For
+example, the Kubernetes CSI plugin creates ``vm-9998-pvc-…`` although there is no VM 9998.
 """
 _WAITS = (
     "the node cleans up when the cluster has quorum and the storage answers, or when you run "
@@ -42,23 +45,27 @@ class Leftover(msgspec.Struct, frozen=True, kw_only=True):
     kind: str
     """One of these:
 
-    - ``noted``: an operation has recorded it, and it is removed automatically
-    - ``orphan``: a volume of a guest that does not exist
-    - ``unsure``: the same on a shared storage, where it may belong to another cluster
-    - ``unnamed``: a volume that its guest's configuration does not name
-    - ``lock``: a guest is locked, but no task holds it
-    - ``last-state``: a disk's last state from before this node failed, which replication has kept
+    - ``noted``: recorded by an interrupted operation, and cleaned up automatically
+    - ``orphan``: a volume whose guest does not exist, on a local storage
+    - ``unsure``: like ``orphan``, but on a shared storage, so it may belong to another cluster
+    - ``unnamed``: a volume that its guest doesn't name, or a local volume whose guest is on another node
+    - ``lock``: a guest's lock that no task holds
+    - ``last-state``: a guest's old disk, kept after this node failed and the guest started from a replica
     """
     vmid: int = 0
     """The id of the guest that the leftover belongs to; 0 if there is none."""
     volume: str = ""
-    """The volume or the file; can be empty."""
+    """The volume's id or the file's path; empty if the leftover is neither, such as a lock."""
     why: str
     """A sentence that tells the user where the leftover comes from and what to do about it."""
 
 
 class Keeper(ABC):
-    """A service that keeps guests' data, such as disks' last states, until an administrator removes it."""
+    """A service that keeps old data of guests until an administrator removes it.
+
+    For example, when a node fails and a guest is started from its replica, replication keeps the guest's old
+    disks on the failed node.
+    """
 
     @abstractmethod
     async def found(self) -> list[Leftover]:
@@ -88,14 +95,18 @@ class Leftovers:
         self.keepers: list[Keeper] = []
 
     async def found(self) -> list[Leftover]:
-        """Returns all leftovers, those with a record first. Skips storages that do not answer."""
+        """Returns all leftovers. Skips storages that do not answer.
+
+        The keepers' data and the records of interrupted operations come first, then unused volumes and locks.
+        """
         return await self._found(lambda text: None)
 
     async def clean(self, log: TaskLog, *, orphans: bool = False) -> None:
-        """Finish the recorded operations now. With ``orphans``, also remove volumes without a guest.
+        """Clean up after the interrupted operations now, instead of waiting for the next automatic attempt.
 
-        Removes a volume only if a guest of this node has certainly left it. Logs a warning for each volume
-        that can't be removed, and a line for every other leftover.
+        With ``orphans``, also removes the volumes whose guest does not exist. It does so only on local
+        storages, because a volume on a shared storage may belong to another cluster. Logs a warning for each
+        volume that can't be removed, and a line for every other leftover.
         """
         self._manager.check_quorum()
         await self._half_made.settle(log.line)
@@ -108,7 +119,7 @@ class Leftovers:
                 log.line(left.why)
 
     async def forget(self, vmid: int, log: TaskLog) -> None:
-        """Remove the last state of a guest's disks from before this node failed. Raises ``KvorumError``."""
+        """Remove a guest's old data from every ``Keeper``. Raises ``KvorumError``."""
         for keeper in self.keepers:
             await keeper.remove(vmid, log)
 
@@ -142,7 +153,7 @@ class Leftovers:
         return left + self._locks()
 
     def _containers(self) -> set[int]:
-        """Returns the ids of containers in /etc/pve. Their volumes belong to another product."""
+        """Returns the ids of the LXC containers in /etc/pve. Kvorum must leave their volumes alone."""
         store = self._manager.store
         files = (name for node in store.names("nodes") for name in store.names(f"nodes/{node}/lxc"))
         return {int(name[:-5]) for name in files if re.fullmatch(r"\d+\.conf", name)}
@@ -166,7 +177,7 @@ class Leftovers:
         return left
 
     def _locks(self) -> list[Leftover]:
-        """Returns the guests whose configuration has a lock that no task here holds.
+        """Returns a leftover for each guest that is locked although no operation is working on it.
 
         The lock of a hibernated guest doesn't count, because it is meant to stay until the next start.
         """
@@ -189,12 +200,12 @@ def strays(
     local: Collection[str],
     busy: Collection[int],
 ) -> list[Leftover]:
-    """Returns the volumes that no guest uses and whose names follow Kvorum's own scheme. Pure.
+    """Returns the volumes that no guest uses. Considers only volumes with Kvorum's naming scheme. Pure.
 
-    ``guests`` maps the id of each guest in the cluster to whether the guest is on this node. ``known``
-    contains the volumes that a configuration on this node or an operation's record names. ``local`` contains
-    the storages that are not shared. The guests in ``busy`` are skipped, because they may use volumes that
-    their configurations don't name yet.
+    ``guests`` has an entry for every guest in the cluster, which is true if the guest is on this node.
+    ``known`` contains the volumes that appear in this node's configurations or in the records of operations.
+    ``local`` contains the storages that are not shared. The guests in ``busy`` are skipped, because they may
+    be using volumes that are not in their configurations yet.
     """
     found = []
     for volume in sorted(volumes, key=lambda each: each.volid):
@@ -213,7 +224,7 @@ def strays(
         elif volid.partition(":")[0] in local:
             whose, mend = "which is on another node", f"run: pvesm free {volid}"
         else:
-            continue  # the guest's own node lists it
+            continue  # the storage is shared, so the guest's own node checks this volume
         why = f"'{volid}' belongs to VM {vmid}, {whose}; {mend}"
         found.append(Leftover(kind=kind, vmid=vmid, volume=volid, why=why))
     return found

@@ -1,11 +1,11 @@
 """Finds every volume that a guest's configuration names.
 
-These are the volumes of its drives, of pending changes, of its snapshots, and of its saved memory. Every
-operation that walks through a guest's volumes gets them from here::
+A volume can be named by a drive, a pending change, a snapshot, or the setting for saved memory. Every
+operation that loops over a guest's volumes gets them from this module::
 
     for each in named(config):
         if each.foreign:
-            ...  # it belongs to somebody else: neither move, rename nor remove it
+            ...  # it belongs to somebody else, so don't move, rename or remove it
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _MEMORY = "vmstate"
 
 @dataclass(frozen=True, slots=True)
 class Named:
-    """A place where a guest's configuration names a volume."""
+    """One reference to a volume in a guest's configuration."""
 
     vmid: int
     key: str
@@ -34,7 +34,7 @@ class Named:
     disk: Disk
     volume: VolumeId
     section: str = ""
-    """Empty for the present settings, ``PENDING`` for pending changes, else the snapshot's name."""
+    """The section that contains the setting: a snapshot's name, ``PENDING``, or empty for the main one."""
 
     @property
     def pending(self) -> bool:
@@ -58,7 +58,10 @@ class Named:
 
     @property
     def own(self) -> bool:
-        """Whether the volume certainly belongs to the guest, and is removed with it."""
+        """Whether the volume's name proves that the guest owns it.
+
+        Such a volume is removed with the guest.
+        """
         if self.key == _MEMORY:
             return is_own(self.vmid, self.volume)
         return owned(self.vmid, self.disk) is not None
@@ -70,7 +73,7 @@ class Named:
 
     @property
     def remedy(self) -> str:
-        """The advice on how to remove this reference to the volume, for use in error messages."""
+        """A hint for error messages that tells the user how to remove this reference to the volume."""
         if self.snapshot:
             return f"delete the snapshot (qm delsnapshot {self.vmid} {self.snapshot})"
         if self.pending:
@@ -79,9 +82,9 @@ class Named:
 
 
 def named(config: GuestConfig) -> list[Named]:
-    """Returns every place where a guest's configuration names a volume. A volume may occur several times.
+    """Returns every reference to a volume in a guest's configuration. A volume may occur several times.
 
-    Skips lines of snapshots that can't be read.
+    Skips any line in a snapshot's section that can't be parsed.
     """
     found = [*_named(config.vmid, config.settings, "")]
     for section in config.document.sections:
@@ -92,14 +95,15 @@ def named(config: GuestConfig) -> list[Named]:
 
 
 def own_volumes(config: GuestConfig) -> list[VolumeId]:
-    """Returns the volumes that certainly belong to the guest, each once. They are destroyed with it."""
+    """Returns the volumes that the guest owns, without duplicates. They are destroyed with the guest."""
     return list(dict.fromkeys(each.volume for each in named(config) if each.own))
 
 
 def check_own(config: GuestConfig, what: str, concerned: Callable[[Named], bool]) -> None:
-    """Raise ``GuestError`` if ``concerned`` is true for a volume that the guest does not own.
+    """Raise ``GuestError`` if an operation would affect a volume that the guest does not own.
 
-    ``what`` begins the error message, for example "can't migrate VM 100".
+    ``concerned`` returns whether the operation affects a given reference to a volume. ``what`` begins the
+    error message, for example "can't migrate VM 100".
     """
     for each in named(config):
         if each.foreign and concerned(each):
@@ -109,12 +113,19 @@ def check_own(config: GuestConfig, what: str, concerned: Callable[[Named], bool]
 
 
 def renamed(config: GuestConfig, names: Mapping[str, str]) -> GuestConfig:
-    """Rename volumes in the present settings and in pending changes. ``names`` maps old names to new ones."""
+    """Returns the configuration with volumes renamed. ``names`` maps old names to new ones.
+
+    Changes the current settings and the pending changes, but not the snapshots.
+    """
     return _with_drives(config, lambda key, disk: Disk(names.get(disk.file, disk.file), disk.options))
 
 
 def replaced(config: GuestConfig, old: VolumeId, new: VolumeId, size_bytes: int) -> GuestConfig:
-    """Replace a volume by another one, or change its size, in the present settings and in pending changes."""
+    """Returns the configuration with the volume ``old`` replaced by ``new``, of size ``size_bytes``.
+
+    Pass the same volume twice to change only its size. Changes the current settings and the pending changes,
+    but not the snapshots.
+    """
 
     def on_new(key: str, disk: Disk) -> Disk:
         if disk.file != str(old):
@@ -139,7 +150,10 @@ def _is_drive(key: str) -> bool:
 
 
 def _with_drives(config: GuestConfig, change: Callable[[str, Disk], Disk]) -> GuestConfig:
-    """Change all drives and unused volumes, in the present settings and in pending changes."""
+    """Returns the configuration with the function ``change`` applied to each drive and unused volume.
+
+    Drives in pending changes are included.
+    """
 
     def changed(settings: Mapping[str, str]) -> dict[str, str]:
         drives = {key: Disk.parse(value) for key, value in settings.items() if _is_drive(key)}

@@ -47,7 +47,7 @@ class Settler(ABC):
         Skips guests that another operation is using. A ``KvorumError`` is logged, and sets ``left``.
         """
         for vmid in self._manager.registry.vmids():
-            await asyncio.sleep(0)  # there may be thousands, and other tasks need the event loop
+            await asyncio.sleep(0)  # there may be thousands of guests, so let other tasks run
             try:
                 if concerned(vmid):
                     async with self._manager.exclusive(vmid, f"clean up after {what}"):
@@ -60,7 +60,10 @@ class Settler(ABC):
 
 
 async def alive(manager: GuestManager, vmid: int) -> RunningGuest | None:
-    """Returns the guest if its QEMU runs. If QMP has closed, first waits up to 5 s for QEMU to exit."""
+    """Returns the running guest, or ``None`` if its QEMU is not running.
+
+    If the QMP connection has closed, QEMU is probably exiting, so this first waits up to 5 s for the exit.
+    """
     guest = manager.running(vmid)
     if guest is not None and guest.monitor.closed.is_set():
         await guest.process.wait(QEMU_END_S)
@@ -87,7 +90,7 @@ async def to_its_end(work: Awaitable[T]) -> T:
 
 
 async def quiet(work: Awaitable[None], log: TaskLog) -> None:
-    """Log errors of ``work`` as warnings, and do not raise them."""
+    """Await ``work``. If it raises ``KvorumError`` or times out, only log a warning."""
     try:
         await work
     except (KvorumError, TimeoutError) as error:

@@ -1,10 +1,13 @@
-"""Records operations on guests' volumes on disk before they begin, and cleans up after them.
+"""Cleans up after operations that create or remove guests' volumes, even if they were interrupted.
 
-Each operation that creates or removes volumes ends with one write to the store. The outcome of this write
-decides what happens to the volumes: the clean-up keeps each recorded volume that a guest's configuration
-names, and removes the others. The same rule applies after a failure, a cancellation, a killed daemon, and a
-success (which is how a destroyed guest's volumes are removed). If something can't be cleaned up now (no
-quorum, a storage does not answer), its record stays, and the clean-up is tried again.
+Before such an operation touches a volume, it lists the volume in a record on disk. The operation ends with
+one write to the store, which commits it. The clean-up then looks at each recorded volume: if a guest's
+configuration names the volume, it is kept, and otherwise it is removed.
+
+This one rule covers every outcome. If the operation fails, is cancelled or is killed before its commit, the
+new volumes are removed. After the commit, the volumes that are no longer needed are removed, such as those of
+a destroyed guest. If the clean-up is impossible for now (no quorum, or a storage does not answer), the record
+stays and the clean-up is retried.
 """
 
 from __future__ import annotations
@@ -40,25 +43,32 @@ Restore = Callable[[int, list[VolumeId]], Awaitable[None]]
 
 
 class Note(msgspec.Struct, frozen=True, kw_only=True):
-    """The on-disk record of an operation. Later versions must read it, so fields may only be added."""
+    """The on-disk record of an operation.
+
+    Later versions of Kvorum must be able to read old records, so fields may be added but never changed.
+    """
 
     vmid: int
     purpose: str
     volumes: tuple[str, ...] = ()
     """Volumes that the operation may have created, or that it removes."""
     handed: tuple[tuple[str, str], ...] = ()
-    """Pairs of old and new volume ids. A volume is renamed once the configuration names its new id."""
-    commit: tuple[str, str] = ("", "")
-    """The path and the SHA-1 of the file that a migration's commit writes; empty for other operations.
+    """The volumes to rename for their new guest, as pairs of old id and new id.
 
-    The volumes are removed only if the store contains this version of the file, or has contained it.
+    A volume is renamed only after a configuration names its new id.
+    """
+    commit: tuple[str, str] = ("", "")
+    """For a migration, the path and the SHA-1 of the guest's configuration on the target node.
+
+    Writing this file commits the migration. The volumes on this node are removed only if the store has this
+    version of the file, now or in its history. Both strings are empty for other operations.
     """
     created: bool = False
-    """Whether the operation creates or clones the guest. If it was interrupted, the guest is removed."""
+    """Whether the operation creates or clones a guest. If it is interrupted, the new guest is removed."""
 
 
 class VolumeOperation:
-    """One operation under way. Storages call ``reserving`` before they create a volume."""
+    """An operation that is under way. A storage calls ``reserving`` before it creates a volume."""
 
     def __init__(self, intent: Intent[Note], note: Note) -> None:
         self.intent = intent
@@ -72,14 +82,15 @@ class VolumeOperation:
     def reserving(self, volume: VolumeId | None) -> None:
         """Record a volume before it is created. Blocks.
 
-        ``None`` drops the last recorded volume, because another caller has already taken its name.
+        Passing ``None`` drops the last volume from the record. A storage does this if it finds that somebody
+        else has taken the volume's name first.
         """
         known = self.note.volumes
         volumes = known[:-1] if volume is None else (*known, str(volume))
         self.write(msgspec.structs.replace(self.note, volumes=volumes))
 
     def commits(self, data: bytes) -> None:
-        """Record the digest of the configuration that a migration's commit will write. Blocks.
+        """Record the digest of ``data``, the configuration that a migration will write on its target. Blocks.
 
         The clean-up looks for this digest in the store to find out whether the guest has left this node.
         """
@@ -99,7 +110,7 @@ class VolumeOperation:
 
 
 class Unfinished(Settler):
-    """The operations on volumes of this node's guests: those under way, and those that were interrupted."""
+    """Tracks this node's operations on guests' volumes, and cleans up after the interrupted ones."""
 
     settles = "interrupted operations on guests"
 
@@ -110,13 +121,13 @@ class Unfinished(Settler):
         self.left = self._intents.left
         self._before_removing: list[Restore] = []
         self._told: set[Path] = set()
-        """The paths of the records whose clean-up problem was logged, so that it is not logged again."""
+        """The paths of the records whose clean-up has failed. Their warnings are not logged again."""
 
     def before_removing(self, restore: Restore) -> None:
-        """Register a callback that makes QEMU close the volumes of a failed operation before their removal.
+        """Register a callback that runs before the volumes of a failed operation are removed.
 
-        The callback gets the guest's id and the recorded volumes. It raises ``KvorumError`` if the volumes
-        can't be removed yet.
+        The callback gets the guest's id and the recorded volumes, and makes QEMU close those that are to be
+        removed. It raises ``KvorumError`` if the volumes can't be removed yet.
         """
         self._before_removing.append(restore)
 
@@ -132,15 +143,17 @@ class Unfinished(Settler):
         commit: str = "",
         log: TaskLog | None = None,
     ) -> AsyncIterator[VolumeOperation]:
-        """Record an operation while the block runs, then remove the volumes that no configuration names.
+        """Keep a record of an operation while the ``with`` block runs, and clean up when the block ends.
+
+        The clean-up removes each recorded volume that no configuration names. ``log`` gets a line for each
+        removed volume, and a warning for each one that can't be removed now.
 
         ``volumes`` are the volumes that the operation creates or removes. ``handed`` contains the old and new
         id of each volume that is reassigned to the guest. For a migration, ``commit`` is the path of the
         guest's configuration on the target; see ``VolumeOperation.commits``.
 
-        The caller must hold the guest (``GuestManager.exclusive``), and must end the block with the write
-        that commits the operation. ``log`` gets a line for each removed volume, and a warning for each that
-        can't be removed now.
+        The caller must hold the guest's mutex (``GuestManager.exclusive``). The block must end with the write
+        to the store that commits the operation.
         """
         note = Note(
             vmid=vmid,
@@ -198,9 +211,10 @@ class Unfinished(Settler):
                 self.left.set()
 
     async def _settle(self, intent: Intent[Note], note: Note, said: TaskLog, *, decided: bool) -> None:
-        """Clean up after one operation, and keep a record of what can't be done now.
+        """Clean up after one operation. Whatever can't be done now stays in the record for a retry.
 
-        ``decided`` means that the store has acknowledged the write that commits the operation.
+        ``decided`` is true if the operation is known to be committed, because the store has acknowledged its
+        final write.
         """
         left = await self._carry_out(note, said, decided)
         if left is None:
@@ -213,12 +227,15 @@ class Unfinished(Settler):
             await durable.in_thread(VolumeOperation(intent, note).write, left)
 
     async def _carry_out(self, note: Note, said: TaskLog, decided: bool) -> Note | None:
-        """Clean up after one operation. Returns the record of what is left, or ``None`` if nothing is."""
+        """Clean up after one operation.
+
+        Returns a record of the remaining work, or ``None`` if all is done.
+        """
         what = f"VM {note.vmid}: {note.purpose}"
         try:
             if not decided:
-                # The store acknowledges this empty transaction after all earlier ones. So a write that is
-                # still not visible afterwards has failed.
+                # The operation's final write may still be in flight. The store acknowledges this empty
+                # transaction after all earlier ones, so if that write isn't visible then, it has failed.
                 await self._store.transact((), who="root@pam")
                 if note.created and self._is_being_made(note.vmid):
                     await self._manager.end(note.vmid, "its creation was interrupted")
@@ -274,7 +291,7 @@ class Unfinished(Settler):
         return True
 
     def _is_being_made(self, vmid: int) -> bool:
-        """Returns whether a guest's configuration has the lock of an unfinished creation."""
+        """Returns whether a guest's configuration has the lock ``create`` or ``clone``."""
         file = self._store.read(self._manager.registry.path(vmid))
         return file is not None and bool(re.search(r"^lock:\s*(create|clone)\s*$", file.text, re.MULTILINE))
 
@@ -305,7 +322,10 @@ def _rest(volume: str, vmid: int) -> str:
 
 
 class DaemonLog:
-    """Writes to the daemon's log, for operations without a task. If ``told`` is true, drops warnings."""
+    """A task log that writes to the daemon's log, for operations that have no task.
+
+    Set ``told`` to drop the warnings, if an earlier attempt has already logged them.
+    """
 
     def __init__(self, told: bool = False) -> None:
         self._told = told
