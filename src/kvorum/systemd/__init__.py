@@ -1,6 +1,7 @@
 """Controls systemd's units and scopes over D-Bus, and notifies systemd of a daemon's state (sd_notify).
 
-The D-Bus part is imported at its first use, which saves memory in daemons that only send notifications.
+The D-Bus code is imported only when it is first used. This saves memory in daemons that only send
+notifications.
 """
 
 from typing import TYPE_CHECKING

@@ -36,7 +36,10 @@ class Unit:
     sub: str
     """The sub-state, such as ``running``, ``dead`` or ``exited``."""
     file: str
-    """The unit file state, such as ``enabled``, ``disabled`` or ``masked``; ``not-found`` for no unit."""
+    """The unit file state, such as ``enabled``, ``disabled`` or ``masked``.
+
+    It is ``not-found`` if the unit does not exist.
+    """
 
 
 class Systemd:
@@ -97,7 +100,7 @@ class Systemd:
         await self._job("RestartUnit", unit, timeout)
 
     async def reload(self, unit: str, *, timeout: float = 90.0) -> None:
-        """Let a unit read its configuration again. Raises ``SystemdError`` if that fails."""
+        """Make a unit reload its configuration. Raises ``SystemdError`` if that fails."""
         await self._job("ReloadUnit", unit, timeout)
 
     async def enqueue_restart(self, unit: str) -> None:
@@ -105,7 +108,10 @@ class Systemd:
         await self._manager("RestartUnit", "ss", [unit, "replace"])
 
     async def power(self, target: str) -> None:
-        """Reboot or power off cleanly, as systemctl does: start ``reboot.target`` or ``poweroff.target``."""
+        """Reboot or power off the host cleanly, as systemctl does.
+
+        ``target`` is ``reboot.target`` or ``poweroff.target``.
+        """
         await self._manager("StartUnit", "ss", [target, "replace-irreversibly"])
 
     async def units(self, names: Sequence[str]) -> list[Unit]:
@@ -153,7 +159,7 @@ class Systemd:
         await self._manager("Reload")
 
     async def disable(self, units: Sequence[str]) -> None:
-        """Make units no longer start at boot."""
+        """Disable units, so that they no longer start at boot."""
         await self._manager("DisableUnitFiles", "asb", [list(units), False])
         await self._manager("Reload")
 
@@ -168,8 +174,8 @@ class Systemd:
     ) -> None:
         """Move running processes into a new scope.
 
-        ``name`` must end in ``.scope``. The properties are those of systemd.resource-control(5) by their
-        D-Bus names, such as ``CPUWeight: Variant("t", 100)``.
+        ``name`` must end in ``.scope``. ``properties`` contains settings from systemd.resource-control(5).
+        Its keys are the D-Bus names of the settings, as in ``{"CPUWeight": Variant("t", 100)}``.
         """
         from dbus_fast import Variant
 
@@ -178,7 +184,7 @@ class Systemd:
         await self._wait(name, "StartTransientUnit", "ssa(sv)a(sa(sv))", [name, "fail", values, []], timeout)
 
     async def set_properties(self, unit: str, properties: Mapping[str, Variant]) -> None:
-        """Change a running unit's properties at runtime only. Raises ``SystemdError`` if that fails."""
+        """Change a running unit's properties without saving them. Raises ``SystemdError`` if that fails."""
         values = [[key, value] for key, value in properties.items()]
         await self._manager("SetUnitProperties", "sba(sv)", [unit, True, values])
 

@@ -18,7 +18,7 @@ def notify(state: str) -> None:
         try:
             sock.sendto(state.encode(), "\0" + address[1:] if address.startswith("@") else address)
         except OSError:
-            return  # systemd may be restarting, which must not end the daemon
+            return  # systemd may be restarting, and the daemon must keep running
 
 
 async def stay_alive() -> None:

@@ -9,16 +9,18 @@ from kvorum.guests.config.model import GuestConfig
 
 
 def joined(config: GuestConfig, changes: Mapping[str, str]) -> tuple[dict[str, str], str]:
-    """Decides how the boot order changes when ``changes`` add a disk to a guest.
+    """Returns how the boot order must change when ``changes`` add a disk to a guest.
 
-    Returns the new ``boot`` setting as a mapping, and a line for the task's log. Either can be empty. Both
-    are empty if ``changes`` already sets ``boot``.
+    The result is a pair: a mapping with the new ``boot`` setting, and a line for the task's log. Either can
+    be empty. Both are empty if ``changes`` already sets ``boot``.
 
     A guest that was created without disks boots from its CD drives, then from the network. When it gets its
-    first disk, that disk is put at the front. Any other order was chosen by a user and is kept.
+    first disk, that disk is put at the front of the boot order. If the guest has a different boot order, a
+    user must have chosen it, so it is kept.
 
-    A guest without ``boot`` boots from its first disk. If a new disk sorts before that disk, ``boot`` is set
-    so that the guest still boots from the old one.
+    A guest without the setting ``boot`` boots from the disk whose key sorts first. A new disk such as
+    ``sata0`` would therefore take over from ``scsi0``. To prevent this, ``boot`` is set so that the guest
+    still boots from the old disk.
     """
     before = config.edit(config.pending.changes)
     after = before.edit(changes)
@@ -30,7 +32,7 @@ def joined(config: GuestConfig, changes: Mapping[str, str]) -> tuple[dict[str, s
     if "boot" not in before.settings:
         return {}, ""
     order = boot_order(before.settings["boot"])
-    if new in order or any(len(name) == 1 for name in order):  # legacy letters cover new disks too
+    if new in order or any(len(name) == 1 for name in order):  # a legacy 'cdn' includes new disks
         return {}, ""
     drives = [name for name in order if name in before.disks]
     cards = [name for name in order if name in before.nics]
@@ -41,7 +43,11 @@ def joined(config: GuestConfig, changes: Mapping[str, str]) -> tuple[dict[str, s
 
 
 def _kept(after: GuestConfig, present: str, new: str) -> tuple[dict[str, str], str]:
-    """Returns a ``boot`` setting and a log line, if needed to keep booting from the disk ``present``."""
+    """Returns a ``boot`` setting and a log line that keep the guest booting from its old disk, ``present``.
+
+    ``after`` is the configuration after the change, and ``new`` is the key of its first disk. Both results
+    are empty if the first disk is unchanged, or if ``boot`` or ``bootdisk`` is set.
+    """
     if "boot" in after.settings or "bootdisk" in after.settings or new == present:
         return {}, ""
     order = [present if name == new else name for name in after.boot_devices]

@@ -49,7 +49,7 @@ class IpConfig:
 def ssh_keys(text: str) -> tuple[str, ...]:
     """Returns the public keys in the percent-encoded setting ``sshkeys``. Raises ``ValueError``.
 
-    Each key may have options before it, as sshd(8) describes for authorized_keys.
+    A key may be preceded by options, as in an authorized_keys file (sshd(8)).
     """
     if "\n" in text.strip():
         raise ValueError("it contains a line break; write %0A instead, and percent-encode the rest too")
@@ -64,7 +64,10 @@ def ssh_keys(text: str) -> tuple[str, ...]:
 
 
 def custom(text: str) -> dict[str, VolumeId]:
-    """Parses ``cicustom`` into a snippet volume for each kind, such as ``user``. Raises ``ValueError``."""
+    """Parse ``cicustom``, and return its snippet volumes by kind, such as ``user`` or ``network``.
+
+    Raises ``ValueError``.
+    """
     parts = property_string.parse(text)
     known(parts, "cicustom", CUSTOM)
     found = {key: VolumeId.parse(value) for key, value in parts.items()}

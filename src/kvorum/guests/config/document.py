@@ -1,13 +1,16 @@
 """Reads and edits the text of a guest's configuration.
 
-A file begins with its main part, which has the guest's notes as comments, and ``key: value`` lines. Sections
-follow: ``[PENDING]``, ``[special:…]``, and one for each snapshot, named after it. ``render`` returns exactly
-the text that was read, with its encoding, line ends, order and unparsable lines. An edit changes only the
-lines of its settings. New keys are inserted in alphabetical order.
+A file begins with its main part, which consists of comments and ``key: value`` lines. The comments hold the
+guest's notes. Sections can follow: ``[PENDING]``, ``[special:…]``, and one section for each snapshot, with
+the snapshot's name as its title.
+
+``render`` returns exactly the text that was read. It preserves the encoding, the line ends, the order of the
+lines, and lines that can't be parsed. An edit touches only the lines of the settings that it changes. New
+keys are inserted in alphabetical order.
 
 Parsing never fails. Lines end with a newline, or with a carriage return if the file has no newline at all.
 Invisible characters around keys and values are ignored. A key with an empty value counts as not set. If a key
-occurs several times, its last line counts.
+occurs several times, the last value is used.
 """
 
 from __future__ import annotations
@@ -27,7 +30,7 @@ _KEY = re.compile(r"[a-zA-Z][a-zA-Z0-9_-]*")
 _TITLE = re.compile(r"\[([^\[\]]*)\]?")
 _WHOLE_TITLE = re.compile(r"\[[^\[\]]+\]")
 _BREAKS = "\x7f\x85\u2028\u2029"
-"""Characters besides control characters that other programs treat as line ends."""
+"""Characters above U+001F that other programs may treat as line ends."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +88,7 @@ class Document:
     """One configuration file. It is immutable; edits return a new one."""
 
     lines: tuple[str, ...]
-    """The lines with their line ends, as in ``File.text``."""
+    """The file's lines with their line ends, decoded like the store's ``File.text``."""
     file: str = ""
     """The file's name for error messages."""
     mark: str = ""
@@ -135,12 +138,12 @@ class Document:
         return "".join(part.notes for part in self._named(section))
 
     def edit(self, changes: Mapping[str, str], delete: frozenset[str] = frozenset()) -> Document:
-        """Set and delete settings of the main part. The key ``description`` stands for the notes."""
+        """Set and delete settings of the main part. The key ``description`` changes the guest's notes."""
         lines = list(self.parts[0].lines)
         rest = self.lines[len(lines) :]
         if "description" in changes or "description" in delete:
             lines = self._with_notes(lines, changes.get("description", ""), 0)
-            delete = delete | {"description"}  # some programs write the notes as a setting of this name
+            delete = delete | {"description"}  # some programs store the notes in a "description:" line
         lines = [line for line in lines if _key(line) not in delete]
         for key, value in sorted(changes.items()):
             if key == "description" or self._set(lines, key, value):
@@ -150,9 +153,10 @@ class Document:
         return replace(self, lines=(*lines, *rest))
 
     def with_section(self, name: str, settings: Mapping[str, str], description: str = "") -> Document:
-        """Give a section exactly these settings and notes. If there are none, remove the section.
+        """Replace the settings and the notes of a section. If both are empty, remove the section.
 
-        A new section is inserted in order: ``[PENDING]``, then ``[special:…]``, then snapshots by name.
+        A missing section is added. The order of the sections is ``[PENDING]``, then ``[special:…]``, then the
+        snapshots by name.
         """
         present = self._named(name)
         if not settings and not description:
@@ -224,7 +228,10 @@ class Document:
         return True
 
     def _insert(self, lines: list[str], place: int, text: str) -> None:
-        """Insert a line with the file's line end. If the line before it has no line end, add one."""
+        """Insert a line, using the same line end as the file.
+
+        If the previous line has no line end, add one.
+        """
         end = next((found for line in self.lines[:1] if (found := _end(line))), "\n")
         if place and not lines[place - 1].endswith(end[-1]):
             lines[place - 1] = lines[place - 1].rstrip("\r") + end

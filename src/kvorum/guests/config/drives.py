@@ -14,7 +14,10 @@ from kvorum.guests.config.devices import BUSES, STATE_DISKS, Disk
 
 _CLOUDINIT = re.compile(r"(?:.*/)?vm-\d+-cloudinit(?:\.[a-z0-9]+)?")
 _BASE = re.compile(r"(?:\d+/)?base-\d+-[^/]+/")
-"""Matches the prefix of a linked clone's volume name. The prefix names the base volume."""
+"""Matches the name of the base volume at the start of a linked clone's volume name.
+
+In ``base-100-disk-0/vm-101-disk-0``, it matches ``base-100-disk-0/``.
+"""
 _FOLDER = re.compile(r"(\d+)/[^/]+")
 _FILE = re.compile(r"(?:\d+/)?(?:vm|base)-(\d+)-[^/]+")
 
@@ -25,7 +28,7 @@ _NO_DISKS = {
     "snippets": "a snippet, not a disk; choose a disk image",
     "vztmpl": "a container template, not a disk; choose a disk image",
 }
-"""Content types other than disk images, each with the error message for using such a volume as a disk."""
+"""Maps each content type that is not a disk image to the error message for using it as a disk."""
 
 
 def is_disk_key(key: str) -> bool:
@@ -51,19 +54,22 @@ def is_cloudinit(disk: Disk) -> bool:
 
 
 def carries_itself(key: str, disk: Disk, *, running: bool) -> bool:
-    """Returns whether a drive can move to another node without a copy of its volume.
+    """Returns whether a guest can migrate without copying this drive's volume to the target node.
 
-    This is true for a cloud-init drive, which is generated again, and for the TPM state of a running guest,
-    which is transferred with the guest's memory.
+    This is true in two cases. A cloud-init drive is generated again on the target. The TPM state of a running
+    guest is transferred together with the guest's memory.
     """
     return is_cloudinit(disk) or (running and key == "tpmstate0")
 
 
 def owner(volume: VolumeId) -> int | None:
-    """Returns the id of the guest that owns a volume, from its folder's name or else its file's name.
+    """Returns the id of the guest that owns a volume, according to the volume's name.
 
-    Returns ``None`` if the volume is not a guest's image, for example an ISO image. A guest with the returned
-    id need not exist: the Kubernetes CSI plugin names its volumes in the same way.
+    The id is taken from the folder (``100/disk.raw``), or from the file name if there is no folder
+    (``vm-100-disk-0``). Returns ``None`` if the volume is not a guest's image, for example an ISO image.
+
+    There may be no guest with the returned id. The Kubernetes CSI plugin, for example, names its volumes
+    after an id that no guest has.
     """
     name = _own_name(volume)
     match = _FOLDER.fullmatch(name) or _FILE.fullmatch(name)
@@ -71,7 +77,7 @@ def owner(volume: VolumeId) -> int | None:
 
 
 def base_owner(volume: VolumeId) -> int | None:
-    """Returns the id of the guest that owns a linked clone's base. ``None`` if the volume has no base."""
+    """Returns the id of the guest that owns a linked clone's base volume; ``None`` for other volumes."""
     base = _BASE.match(volume.name)
     return owner(VolumeId(volume.storage, base[0].removesuffix("/"))) if base else None
 
@@ -85,7 +91,8 @@ def content(volume: VolumeId) -> str:
 def misuse(disk: Disk) -> str:
     """Returns an error message if a drive's volume has the wrong content type, else an empty string.
 
-    A disk needs a disk image. A CD drive needs an ISO image or a disk image. QEMU never opens anything else.
+    A disk needs a disk image. A CD drive needs an ISO image or a disk image. Other volumes, such as backups,
+    must never be passed to QEMU.
     """
     volume = disk.volume
     kind = content(volume) if volume is not None else "images"
@@ -95,26 +102,30 @@ def misuse(disk: Disk) -> str:
 
 
 def is_foreign(vmid: int, disk: Disk) -> bool:
-    """Returns whether a drive's volume is foreign: its name does not carry this guest's id.
+    """Returns whether a drive's volume is foreign, which means that it is not named after this guest's id.
 
-    Such a volume is not moved, renamed or removed with this guest. CDs are never foreign, because guests
-    share them. Neither are cloud-init drives, because each guest gets a new one.
+    A foreign volume is not moved, renamed or removed with this guest. CDs are never foreign, because guests
+    share them. Cloud-init drives are never foreign, because each guest gets a new one.
     """
     disc = disk.is_cdrom or is_cloudinit(disk)
     return disk.volume is not None and not disc and owner(disk.volume) != vmid
 
 
 def is_own(vmid: int, volume: VolumeId) -> bool:
-    """Returns whether a volume certainly belongs to this guest, so that it may be removed with it.
+    """Returns whether a volume certainly belongs to this guest, so that it may be removed with the guest.
 
-    The file's name must carry the guest's id, and so must the folder's name if there is a folder.
+    The file name must contain the guest's id, as in ``vm-100-disk-0``. If the volume is in a folder, the
+    folder must be named after the same id.
     """
     file = _FILE.fullmatch(_own_name(volume))
     return file is not None and int(file[1]) == vmid == owner(volume)
 
 
 def owned(vmid: int, disk: Disk) -> VolumeId | None:
-    """Returns the drive's volume if it certainly belongs to this guest (``is_own``) and is not a CD."""
+    """Returns the drive's volume if it certainly belongs to this guest (``is_own``), else ``None``.
+
+    Also returns ``None`` for a CD drive, except for a cloud-init drive.
+    """
     volume = disk.volume
     own = volume is not None and is_own(vmid, volume)
     return volume if own and (not disk.is_cdrom or is_cloudinit(disk)) else None
@@ -137,7 +148,10 @@ def kept_volumes(
 
 
 def taken_up(settings: Mapping[str, str], made: Mapping[str, str]) -> frozenset[str]:
-    """Returns the keys of the ``unused`` entries whose volumes the new settings ``made`` attach as drives."""
+    """Returns the keys of the ``unused`` entries whose volumes are being attached again.
+
+    ``settings`` are the current settings, and ``made`` contains the new values.
+    """
     attached = _attached(made)
     unused = {key: Disk.parse(value) for key, value in settings.items() if key.startswith("unused")}
     return frozenset(key for key, disk in unused.items() if disk.file in attached)
@@ -150,7 +164,7 @@ def free_key(family: str, taken: Iterable[str]) -> str:
 
 
 def _own_name(volume: VolumeId) -> str:
-    """Returns a volume's name without the name of its base."""
+    """Returns a volume's name without the prefix that names a linked clone's base volume."""
     base = _BASE.match(volume.name)
     return volume.name[base.end() :] if base else volume.name
 

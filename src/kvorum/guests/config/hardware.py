@@ -60,7 +60,10 @@ def numbers(text: str, separator: str = ",") -> frozenset[int]:
 
 @dataclass(frozen=True, slots=True)
 class Rng:
-    """A guest's random number generator. It supplies at most ``max_bytes`` per period (0: no limit)."""
+    """A guest's random number generator.
+
+    It supplies at most ``max_bytes`` every ``period_ms``. If ``max_bytes`` is 0, there is no limit.
+    """
 
     source: str
     max_bytes: int
@@ -158,7 +161,10 @@ _UUID = re.compile(r"[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}")
 
 @dataclass(frozen=True, slots=True)
 class Smbios:
-    """The system information that the guest sees (SMBIOS type 1). ``fields`` is in the configured order."""
+    """The system information that the guest sees (SMBIOS type 1).
+
+    ``fields`` has the same order as the setting ``smbios1``.
+    """
 
     fields: Mapping[str, str]
 
@@ -190,10 +196,15 @@ _USB_PORT = re.compile(r"(\d+)-(\d+(?:\.\d+)*)")
 
 @dataclass(frozen=True, slots=True)
 class Usb:
-    """A USB device: a host device (by vendor and product id, or by port), a mapping, or a SPICE channel."""
+    """A USB device of a guest.
+
+    It is one of three things: a device of the host, the name of a resource mapping, or a SPICE channel that
+    redirects a device of the client. A device of the host is selected by its vendor and product id, or by its
+    port.
+    """
 
     host: str
-    """The ``host`` property as written in the configuration; empty for a mapping."""
+    """The ``host`` property as written in the configuration; empty if ``mapping`` is set instead."""
     ids: str = ""
     """The device's ``VENDOR:PRODUCT`` id in lower-case hex; empty unless it is selected by id."""
     port: str = ""
@@ -208,7 +219,7 @@ class Usb:
         known(parts, "usb", ("host", "mapping", "usb3"))
         if ("host" in parts) == ("mapping" in parts):
             raise ValueError(f"'{text}' needs either host or mapping, not both")
-        property_string.boolean(parts.get("usb3", "0"))  # only checked: every port supports USB 3
+        property_string.boolean(parts.get("usb3", "0"))  # only validated: all ports are USB 3
         if "mapping" in parts:
             return cls("", mapping=parts["mapping"])
         host = parts["host"]

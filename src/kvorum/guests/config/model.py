@@ -42,7 +42,11 @@ _SERIAL_KEY = re.compile(r"serial(\d+)")
 
 @dataclass(frozen=True, slots=True)
 class GuestConfig:
-    """One guest's configuration. ``settings`` are the valid settings of the main part, normalized."""
+    """One guest's configuration.
+
+    ``settings`` contains the valid, normalized settings of the file's main part, which is the text before the
+    first section.
+    """
 
     vmid: int
     document: Document
@@ -52,7 +56,7 @@ class GuestConfig:
     faults: tuple[Fault, ...] = ()
     """The errors that were found in the main part of the file and in the pending changes."""
     version: int | None = field(default=None, compare=False)
-    """The store version of the file that this configuration was read from. Edited copies inherit it."""
+    """The version that the file had in the cluster's store when it was read. Edited copies inherit it."""
 
     @classmethod
     def parse(cls, vmid: int, text: str, file: str = "", version: int | None = None) -> GuestConfig:
@@ -86,7 +90,7 @@ class GuestConfig:
         return "; ".join(map(str, self.faults))
 
     def check_complete(self) -> None:
-        """Raise ``GuestConfigError`` if a fault concerns a setting that the guest can't start without."""
+        """Raise ``GuestConfigError`` if a setting is invalid and the guest must not start without it."""
         cloudinit = any(is_cloudinit(disk) for disk in self.disks.values())
         for fault in self.faults:
             if fault.essential and (cloudinit or not reading.of_cloudinit(fault.key)):
@@ -104,7 +108,7 @@ class GuestConfig:
     def changed(
         self, changes: Mapping[str, str], delete: frozenset[str], destroy: frozenset[str] = frozenset()
     ) -> GuestConfig:
-        """Like ``edit``, but keep the volumes of removed drives as ``unused``.
+        """Returns an edited copy, as ``edit`` does. The volumes of removed drives are kept as ``unused``.
 
         The drives whose keys are in ``destroy`` get no ``unused`` entry.
         """
@@ -127,7 +131,10 @@ class GuestConfig:
 
     @property
     def to_destroy(self) -> frozenset[str]:
-        """The keys of drives that are pending deletion with their volumes. Empty for a protected guest."""
+        """The keys of the drives whose pending deletion also destroys their volumes.
+
+        The set is empty if the guest has ``protection`` set.
+        """
         return frozenset() if self.flag("protection") else self.pending.forced
 
     def text(self, key: str, default: str = "") -> str:
@@ -144,7 +151,7 @@ class GuestConfig:
 
     @property
     def name(self) -> str:
-        """The guest's name; by default ``VM 100``."""
+        """The guest's name; by default ``VM`` and its id, such as ``VM 100``."""
         return self.settings.get("name", f"VM {self.vmid}")
 
     @property
@@ -274,7 +281,11 @@ class GuestConfig:
 
     @property
     def numa_nodes(self) -> dict[str, NumaNode]:
-        """The configured NUMA nodes, sorted by key. Without any, ``numa: 1`` gives one node per socket."""
+        """The NUMA nodes from the settings ``numa0``, ``numa1``, …, sorted by key.
+
+        The result can be empty although ``numa`` is 1. In that case the guest gets one NUMA node per socket
+        when it starts.
+        """
         return {k: NumaNode.parse(v) for k, v in sorted(self.settings.items()) if _NUMA_KEY.fullmatch(k)}
 
     @property

@@ -1,10 +1,13 @@
 """Lists all settings that a guest's configuration may have, and checks their values.
 
-The table follows the schema of the API (pve-apidoc.json). Numbered families (``net[n]``) have one entry. A
-failed check raises ``ValueError`` with a message for the user. ``spelled`` normalizes a value that a user has
-typed. ``shown`` converts a value to the type that it has in API responses. Some settings are for hardware
-that this version does not support. Such settings are kept, but a guest that has one can't start
-(``unsupported``).
+The list follows the schema of the API (pve-apidoc.json). A family of numbered settings, such as ``net0``,
+``net1``, …, has a single entry.
+
+A failed check raises ``ValueError`` with a message for the user. ``spelled`` normalizes a value that a user
+has typed. ``shown`` converts a value to the type that it has in API responses.
+
+Some settings are for hardware that this version does not support (see ``unsupported``). They are kept in the
+configuration, but they prevent the guest from starting.
 """
 
 from __future__ import annotations
@@ -93,7 +96,7 @@ def shown(key: str, value: str) -> object:
 
 
 def integer(low: int, high: int | None = None) -> Option:
-    """Returns the option for a whole number within limits."""
+    """Returns an ``Option`` that accepts a whole number from ``low`` to ``high``."""
     allowed = f"a whole number from {low} to {high}" if high is not None else f"a whole number, {low} or more"
 
     def run(text: str) -> int:
@@ -105,7 +108,7 @@ def integer(low: int, high: int | None = None) -> Option:
 
 
 def number(low: float, high: float) -> Option:
-    """Returns the option for a number within limits."""
+    """Returns an ``Option`` that accepts a decimal number from ``low`` to ``high``."""
 
     def run(text: str) -> float:
         if not re.fullmatch(r"\d+(\.\d+)?", text) or not low <= float(text) <= high:
@@ -119,7 +122,7 @@ def number(low: float, high: float) -> Option:
 
 
 def choice(*words: str) -> Option:
-    """Returns the option for a value that must be one of ``words``."""
+    """Returns an ``Option`` that accepts one of ``words``."""
 
     def run(text: str) -> str:
         if text not in words:
@@ -130,7 +133,7 @@ def choice(*words: str) -> Option:
 
 
 def pattern(expression: str, allowed: str) -> Option:
-    """Returns the option for a text that matches a regular expression."""
+    """Returns an ``Option`` that accepts any text that matches a regular expression."""
     compiled = re.compile(expression)
 
     def run(text: str) -> str:
@@ -153,17 +156,23 @@ def properties(text: str) -> str:
 
 
 def drive(text: str) -> str:
-    """Normalize a drive like ``properties``, and put its volume first, without ``file=`` or ``volume=``."""
+    """Normalize a drive's property string as ``properties`` does, and move the volume to the front.
+
+    The volume is written without the key ``file=`` or ``volume=``.
+    """
     return str(devices.Disk.parse(properties(text)))
 
 
 def formed(check: Check, allowed: str) -> Option:
-    """Returns the option for a property string."""
+    """Returns an ``Option`` for a property string (``key=value,…``) that is validated by ``check``."""
     return Option(check, allowed, properties)
 
 
 def listed(separator: str, *, once: bool = False) -> Callable[[str], str]:
-    """Returns a function that rejoins a list with ``separator``. ``once`` also sorts and deduplicates it."""
+    """Returns a function that normalizes a list of words, so that they are separated by ``separator``.
+
+    With ``once``, the function also sorts the words and removes duplicates.
+    """
 
     def run(text: str) -> str:
         words = cloud.words(text)
@@ -345,7 +354,10 @@ def vmid_of(path: str) -> int:
 
 
 def names() -> list[str]:
-    """Returns the sorted names of all settings that users may change. Families are expanded (``net0``, …)."""
+    """Returns the sorted names of all settings that users may change.
+
+    Numbered settings are listed one by one: ``net0``, ``net1``, and so on.
+    """
     internal = {"parent", "runningmachine", "runningcpu", "running-nets-host-mtu", "snaptime", "snapstate",
                 "vmstate", "meta"}  # fmt: skip
     numbered = [

@@ -1,8 +1,11 @@
 """Handles pending changes, which wait for the guest's next start.
 
-They are in the ``[PENDING]`` section of the configuration. A change that a running QEMU can't apply has a
-line ``key: value``. All settings that are to be deleted are in one line ``delete: key,!key``. The ``!`` means
-that the volume of the drive is destroyed too. All functions are pure.
+A change becomes pending if a running QEMU can't apply it. Pending changes are stored in the ``[PENDING]``
+section of the configuration. Each new value has a line ``key: value``. All settings that are to be deleted
+are listed in one line, such as ``delete: net1,!scsi2``. A ``!`` before a drive means that its volume is
+destroyed too.
+
+All functions in this module are pure.
 """
 
 from __future__ import annotations
@@ -25,7 +28,7 @@ class Pending:
 
     changes: Mapping[str, str] = field(default_factory=dict)
     delete: Mapping[str, bool] = field(default_factory=dict)
-    """Maps each setting that is to be deleted to whether its volume is destroyed too."""
+    """The settings that are to be deleted. A key's value is true if the drive's volume is destroyed too."""
     unread: Mapping[str, str] = field(default_factory=dict)
     """Pending changes that are invalid. They have no effect, and stay until they are replaced or reverted."""
 

@@ -1,13 +1,16 @@
 """Determines which settings of a configuration are in effect.
 
-A setting that can't be read has no effect, and is reported as a ``Fault``. The other settings stay in effect:
-a file is never refused as a whole. Only changes are checked strictly (``options.check``).
+An invalid setting is reported as a ``Fault``, and is normally ignored. The other settings stay in effect, so
+a file is never refused as a whole. An invalid value is refused only when a user tries to set it
+(``options.check``).
+
+Two kinds of invalid settings are not ignored. An invalid ``lock``, ``protection`` or ``template`` counts as
+set, because these settings protect the guest. A drive with invalid options keeps its volume, as long as the
+volume's name is valid.
 
 This module also decides whether a guest may start although one of its settings is invalid. The guest must not
-start if it would lack a disk, a network card or a limit, or if its hardware would change. Unknown settings
-are kept, and do not prevent a start. Protective settings stay in effect: a ``lock``, ``protection`` or
-``template`` that can't be read counts as set. A drive keeps its volume if the volume can be read, even if its
-options are wrong.
+start if it would lack a disk, a network card or a resource limit, or if its hardware would change. Unknown
+settings are kept, and do not prevent a start.
 """
 
 from __future__ import annotations
@@ -66,7 +69,7 @@ class Reading:
     settings: dict[str, str]
     """The settings that are in effect, normalized."""
     unread: dict[str, str]
-    """The original values of the settings that are not in effect, including empty ones such as ``,,``."""
+    """The original values of the ignored settings. Each value is invalid, or has no content (``,,``)."""
     faults: tuple[Fault, ...]
 
 

@@ -134,10 +134,11 @@ async def _simple(ctx: Context, vmid: int, command: str) -> Answer:
 
 
 async def _tell(agent: AgentChannel, guest: RunningGuest, command: str) -> None:
-    """Run a command that suspends or shuts down the guest, and wait briefly for QEMU to report that.
+    """Send the agent a command that suspends or shuts down the guest.
 
-    The agent does not answer these commands on success. Raises ``GuestError`` if no agent responds, or if the
-    agent refuses the command.
+    The agent answers such a command only if it fails. So this function waits a few seconds, until either the
+    agent reports an error or QEMU reports the suspend or shutdown. Raises ``GuestError`` if the agent is not
+    reachable or refuses the command.
     """
     async with guest.monitor.listen(*_ASLEEP) as events:
         telling, asleep = asyncio.create_task(agent.tell(command)), asyncio.create_task(events.next())
@@ -245,8 +246,8 @@ async def set_user_password(ctx: Context, p: PasswordParameters) -> Answer:
 async def _opened(ctx: Context, vmid: int, path: str, mode: str) -> AsyncIterator[object]:
     """Open a file in the guest for the duration of the block, and yield its handle.
 
-    If the file was written, a failure to close it is raised, because the agent may report a write error only
-    then.
+    An error from closing the file is raised only if the file was written, because the agent may not report a
+    write error until the file is closed.
     """
     handle = await _ask(ctx, vmid, "file-open", {"path": path, "mode": mode})
     written = False

@@ -74,7 +74,10 @@ def _file(ctx: Context, manifest: str) -> Path:
 
 
 def wanted(machine: Appliance, manifest: Path, storage: str, format: str | None) -> dict[str, str]:
-    """Returns the new guest's settings. Its disks are imported from the OVA, or from the OVF's directory."""
+    """Returns the settings for a guest that is created from an appliance.
+
+    The guest's disks are imported from the OVA archive, or from the directory that contains the OVF file.
+    """
     place = manifest if manifest.suffix.lower() == ".ova" else manifest.parent
     settings = {key: str(value) for key, value in machine_settings(machine).items()}
     for disk in machine.disks:

@@ -43,7 +43,7 @@ def _split_each(value: object) -> object:
 
 
 VmidList = Annotated[tuple[Vmid, ...], BeforeValidator(_split_each)]
-"""A parameter that lists guest ids, either separated by commas (``100,101``) or by being repeated."""
+"""A parameter that lists guest ids. Clients can separate the ids by commas, or repeat the parameter."""
 
 
 class SelectedGuests(Parameters):
@@ -225,11 +225,13 @@ class _OfGuest:
 
 
 def _chosen(ctx: Context, p: _OfNode, privilege: str) -> list[int]:
-    """Returns the selected guests of this node, sorted by id.
+    """Returns the ids of the guests that the request selects on this node, sorted.
 
-    Raises ``PermissionDenied`` unless the caller has ``privilege`` on each guest in ``p.vms``, or on ``/`` if
-    ``p.vms`` is not given. Raises ``ParameterError`` for a guest that is not on this node, and ``NoQuorum``
-    if the cluster has no quorum.
+    The caller needs ``privilege`` on each guest in ``p.vms``. If ``p.vms`` is not given, all guests are
+    selected, and the caller needs ``privilege`` on ``/``.
+
+    Raises ``PermissionDenied`` if the privilege is missing, ``ParameterError`` for a guest that is not on
+    this node, and ``NoQuorum`` if the cluster has no quorum.
     """
     manager = ctx.service(GuestManager)
     here = sorted(record.vmid for record in manager.records())

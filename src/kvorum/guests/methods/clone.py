@@ -161,7 +161,7 @@ async def template(ctx: Context, p: TemplateParameters) -> Work:
 @method("GET", f"{_BASE}/feature", permission=Privilege("/vms/{vmid}", "VM.Audit"), where=Where.NODE,
         protected=True)  # fmt: skip
 async def feature(ctx: Context, p: FeatureParameters) -> dict[str, object]:
-    """Check if feature for virtual machine is available."""
+    """Check whether a virtual machine supports snapshots, linked clones or full copies."""
     manager, storages = ctx.service(GuestManager), ctx.service(Storages)
     config = manager.registry.config(p.vmid)
     nodes = _nodes(ctx, config, storages)
@@ -189,7 +189,7 @@ def _has(storages: Storages, config: GuestConfig, feature: str, snapshot: str) -
 
 
 def _nodes(ctx: Context, config: GuestConfig, storages: Storages) -> list[str]:
-    """Returns the nodes that can use all storages of the guest's drives."""
+    """Returns this node, and all other nodes that can reach the guest's volumes on shared storage."""
     here = ctx.store.node
     used = {disk.volume.storage for disk in config.disks.values() if disk.volume is not None}
     entries = {entry.id: entry for entry in storages.config().entries}

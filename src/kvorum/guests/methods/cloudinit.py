@@ -32,7 +32,7 @@ async def read_pending(ctx: Context, p: GuestPath) -> list[Row]:
 @method("PUT", _PATH, permission=Privilege("/vms/{vmid}", "VM.Config.Cloudinit"), where=Where.NODE,
         protected=True, commands=(Command("qm cloudinit update", "vmid"),))  # fmt: skip
 async def update(ctx: Context, p: GuestPath) -> None:
-    """Regenerate and change cloudinit config drive."""
+    """Regenerate the cloud-init drive from the current settings."""
     await changes_of(ctx).renew_cloudinit(p.vmid, who=ctx.identity.name)
 
 

@@ -99,7 +99,7 @@ class BulkMigrate(_Bulk):
 
 
 class Part(GuestPath):
-    """The request that the bulk task sends to a guest's node to start the task for that guest."""
+    """The request with which a bulk task asks a guest's node to start the action for that guest."""
 
     action: Action
     user: str
@@ -182,9 +182,10 @@ async def part_end(ctx: Context, p: PartEnd) -> str | None:
 
 
 def _request_to_ha(ctx: Context, p: Part) -> Work | None:
-    """Returns the task that passes the action to HA, or ``None`` if this node carries it out itself.
+    """Returns a task that asks HA to carry out the action, or ``None`` if this node must do it itself.
 
-    HA does not suspend or resume guests.
+    The result is ``None`` if HA does not manage the guest. It is also ``None`` for suspending and resuming,
+    which HA does not offer.
     """
     running = ctx.service(GuestManager).running(p.vmid)
     if p.action == "suspend" or (p.action == "start" and running is not None and running.status == "paused"):
@@ -255,11 +256,13 @@ def _work(
     privilege: str = "VM.PowerMgmt",
     workers: int = 4,
 ) -> Work:
-    """Returns the bulk task for the guests in ``p.vms``.
+    """Returns the bulk task that applies ``action`` to the guests in ``p.vms``.
 
-    Without ``p.vms``, the task covers all guests whose reported status is ``wanted`` (any status if empty).
+    If ``p.vms`` is not given, the task covers all guests that have the status ``wanted``. An empty ``wanted``
+    matches any status.
 
-    Raises ``PermissionDenied``, and ``ParameterError`` for a guest that does not exist.
+    Raises ``PermissionDenied`` if the caller lacks ``privilege``, and ``ParameterError`` for a guest that
+    does not exist.
     """
     require_all_named(ctx, p.vms, privilege)
     places = owners(ctx.store.guests())
@@ -291,9 +294,9 @@ def _work(
 
 
 async def _end_of(peers: Peers, node: str, upid: str) -> str:
-    """Waits for a guest's task to end, and returns its exit status.
+    """Wait for a guest's task to end, and return its exit status.
 
-    Raises ``KvorumError`` if ``MOST_FAILURES`` requests in a row to the task's node fail.
+    Raises ``KvorumError`` if the request to the task's node fails ``MOST_FAILURES`` times in a row.
     """
     failures = 0
     while True:
@@ -312,11 +315,11 @@ async def _end_of(peers: Peers, node: str, upid: str) -> str:
 
 
 def _concerned(record: GuestRecord | None, wanted: str) -> bool:
-    """Returns whether a bulk action for guests with the status ``wanted`` applies to this guest.
+    """Returns whether a bulk action should include a guest, judging by the guest's status.
 
-    ``record`` is the status that the guest's node has published. The action always applies if there is no
-    record or ``wanted`` is empty. Otherwise templates are left out, and a paused guest also counts as
-    stopped.
+    ``record`` is the status that the guest's node has published, and ``wanted`` is the status that the action
+    needs. If there is no record, or if ``wanted`` is empty, the guest is included. In all other cases its
+    status must match, and it must not be a template. A paused guest matches both ``running`` and ``stopped``.
     """
     if record is None or not wanted:
         return True

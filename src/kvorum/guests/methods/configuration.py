@@ -148,7 +148,10 @@ async def _restored(ctx: Context, p: CreateParameters, archive: str) -> Work:
 
 
 def check_place(ctx: Context, vmid: int, pool: str | None) -> None:
-    """Check that ``pool`` exists if given, and that the caller has ``VM.Allocate`` on it or on the guest."""
+    """Check that the caller may create this guest, and that ``pool`` exists if one is given.
+
+    The caller needs ``VM.Allocate`` on the guest or on the pool.
+    """
     in_pool = pool is not None and ctx.allowed(f"/pool/{pool}", "VM.Allocate")
     if not in_pool and not ctx.allowed(f"/vms/{vmid}", "VM.Allocate"):
         raise PermissionDenied(f"Permission check failed (/vms/{vmid}, VM.Allocate)")
@@ -253,7 +256,8 @@ async def unlock(ctx: Context, p: GuestPath) -> None:
 async def show_command(ctx: Context, p: ShowCommandParameters) -> list[str | list[str]]:
     """Show the command line that starts the VM, or the one for a ``snapshot``.
 
-    File descriptors are numbered from 3. ``pretty`` puts each option on its own line.
+    The file descriptors that QEMU would inherit are shown with numbers from 3 upwards. ``pretty`` puts each
+    option on its own line.
     """
     manager, storages = ctx.service(GuestManager), ctx.service(Storages)
     config = manager.registry.config(p.vmid)
@@ -283,14 +287,14 @@ def _at(config: GuestConfig, snapshot: str) -> GuestConfig:
 
 
 def shown_settings(settings: Mapping[str, str], description: str) -> dict[str, object]:
-    """Returns the settings and the description, typed as in the API's schema. Masks ``cipassword``."""
+    """Returns the settings and the description, converted to the API's types. Masks ``cipassword``."""
     shown = {key: options.shown(key, value) for key, value in settings.items()}
     secret = {"cipassword": MASK} if "cipassword" in settings else {}
     return {**shown, **secret, **({"description": description} if description else {})}
 
 
 def _by_option(arguments: Sequence[str]) -> Iterator[list[str]]:
-    """Split a command line into the program and each option with its values."""
+    """Split a command line into groups: first the program, then one group for each option and its values."""
     line: list[str] = []
     for word in arguments:
         if word.startswith("-") and line:

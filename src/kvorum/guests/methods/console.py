@@ -79,9 +79,10 @@ class Picture(TypedDict):
 async def display(ctx: Context, p: DisplayParameters) -> DisplayOffer:
     """Creates a VNC proxy connection to the virtual machine's display.
 
-    The websocket uses the RFB protocol and VNC's password authentication. Without a generated password, the
-    ticket is the password (VNC uses its first eight characters). In that case the client may skip VNC's
-    authentication, because the websocket has already checked the ticket.
+    The client connects to a websocket, which uses the RFB protocol with VNC's password authentication. By
+    default, the password is the console's ticket, of which VNC uses the first eight characters. The client
+    may then skip VNC's authentication, because the ticket was already checked when the websocket was opened.
+    With ``generate-password``, the client must send the generated password.
     """
     from kvorum.guests.console import display, rfb
 

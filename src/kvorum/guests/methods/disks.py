@@ -46,7 +46,7 @@ class UnlinkParameters(GuestPath):
 
 
 def _short_unit(size: str) -> str:
-    """Returns ``4G`` for ``4 GB``, ``4GiB`` and ``4g``."""
+    """Normalize the unit of a size. For example, ``4 GB``, ``4GiB`` and ``4g`` all become ``4G``."""
     return re.sub(
         r"\s*([KMGT]?)(?:i?B)?$", lambda match: match[1].upper(), size, count=1, flags=re.IGNORECASE
     )
@@ -227,7 +227,7 @@ async def unlink(ctx: Context, p: UnlinkParameters) -> None:
         protected=True, task=True,
         commands=(Command("qm disk resize", "vmid", "disk", "size", aliases=("qm resize",)),))  # fmt: skip
 async def resize(ctx: Context, p: ResizeParameters) -> Work:
-    """Grow a disk to the given size, or by that size if it begins with '+'. Shrinking is not supported."""
+    """Grow a disk to the given size, or by an amount such as +10G. Shrinking is not supported."""
     changes, who = changes_of(ctx), ctx.identity.name
     held = ctx.service(GuestManager).held(p.vmid)
     check_resized(ctx, ctx.service(GuestManager).registry.config(p.vmid), p.disk)

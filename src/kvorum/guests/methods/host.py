@@ -14,11 +14,14 @@ class OfNode(Parameters):
 
 @method("POST", f"{_BASE}/up", permission=RootOnly(), where=Where.NODE, protected=True)
 async def up(ctx: Context, p: OfNode) -> str:
-    """Start the guests with `onboot`, in order, as soon as there is quorum. Returns the task's UPID."""
+    """Start the guests that have `onboot` set, in their start order, as soon as there is quorum.
+
+    Returns the task's UPID.
+    """
     return ctx.service(HostGuests).come_up()
 
 
 @method("POST", f"{_BASE}/down", permission=RootOnly(), where=Where.NODE, protected=True, task=True)
 async def down(ctx: Context, p: OfNode) -> Work:
-    """Shut down all guests of the node in reverse order, even without quorum or if they are locked."""
+    """Shut down all guests of the node in reverse start order, even locked ones. Works without quorum."""
     return ctx.service(HostGuests).going_down()

@@ -1,4 +1,7 @@
-"""API methods that the source of a migration calls on the target. ``migration.target`` does the work."""
+"""Defines the API methods that a migration's source node calls on the target node.
+
+``migration.target`` does the work.
+"""
 
 from __future__ import annotations
 

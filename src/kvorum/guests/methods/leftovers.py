@@ -45,7 +45,7 @@ class CleanupParameters(LeftoversParameters):
 @method("GET", "/kvorum/nodes/{node}/leftovers", permission=Privilege("/", "Sys.Audit"), where=Where.NODE,
         protected=True, commands=(Command("qm disk leftovers"),))  # fmt: skip
 async def leftovers(ctx: Context, p: LeftoversParameters) -> list[dict[str, object]]:
-    """List what interrupted operations and former guests have left on this node."""
+    """List the volumes, files and locks that interrupted operations or former guests left on this node."""
     from kvorum.guests.volumes.leftovers import Leftovers
 
     return [msgspec.to_builtins(left) for left in await ctx.service(Leftovers).found()]

@@ -1,6 +1,6 @@
 """Checks and starts the migration of a guest to another node. ``migration.source`` does the work.
 
-``incoming`` has the methods that the source calls on the target.
+The methods that the source node calls on the target node are in the module ``incoming``.
 """
 
 from __future__ import annotations

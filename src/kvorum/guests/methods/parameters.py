@@ -1,4 +1,4 @@
-"""Defines parameters for API methods on guests: the path, and one parameter for each setting."""
+"""Defines the parameters of the API methods for guests: the guest's node and id, and its settings."""
 
 from __future__ import annotations
 
@@ -83,9 +83,10 @@ def settings_of(parameters: Parameters, own: frozenset[str]) -> dict[str, str]:
 
 
 def emptied(parameters: Parameters, own: frozenset[str]) -> frozenset[str]:
-    """Returns the keys of the settings that were given with an empty value, and so are to be deleted.
+    """Returns the keys of the settings that are empty in the request. An empty value deletes a setting.
 
-    Raises ``ParameterError`` for an empty drive value, because drives must be removed with ``delete``.
+    Raises ``ParameterError`` if a drive has an empty value, because drives must be removed with the parameter
+    ``delete``.
     """
     keys = frozenset(key for key, value in _given(parameters, own).items() if not value)
     if drives := sorted(key for key in keys if is_disk_key(key) or key == "cdrom"):
@@ -113,7 +114,8 @@ def _given(parameters: Parameters, own: frozenset[str]) -> dict[str, str]:
 def _check_length(key: str, value: str) -> None:
     """Raise ``ValueError`` if a value is too long.
 
-    The length is limited because every node stores the configuration, and nodes exchange some of its values.
+    The length is limited because every node stores the configuration, and some values are also sent in
+    messages between nodes.
     """
     if len(value) > (most := _LONGEST.get(key, LONGEST_SETTING)):
         raise ValueError(f"the value has {len(value)} characters; at most {most} are allowed")
@@ -127,8 +129,9 @@ def words(text: str | None) -> list[str]:
 def storage_map(text: str | None) -> Mapping[str, str]:
     """Parse ``targetstorage`` into a map from source storages to target storages.
 
-    ``a:b,c:d`` gives pairs. A storage name without a colon is the default target, and is returned under the
-    key ``*``. ``1`` maps each storage to itself. Raises ``ParameterError``.
+    ``a:b,c:d`` maps ``a`` to ``b`` and ``c`` to ``d``. A storage name without a colon is the default target,
+    and is returned under the key ``*``. The value ``1`` means that each volume keeps its storage, and gives
+    an empty map. Raises ``ParameterError``.
     """
     result: dict[str, str] = {}
     for word in words(text):

@@ -1,4 +1,7 @@
-"""Computes the speed limit for copies, from the request, the storages' limits and the cluster's limits."""
+"""Computes the bandwidth limit for copying disks or memory.
+
+The result depends on the limit in the request, the limits of the storages, and the cluster's limit.
+"""
 
 from __future__ import annotations
 
@@ -35,9 +38,10 @@ def rate_kib_s(ctx: Context, operation: str, asked: int | None, storages: Iterab
 def copied_storages(
     config: GuestConfig, storages: StorageConfig, targets: Mapping[str, str] | None = None
 ) -> list[str]:
-    """Returns the storages that a migration copies volumes from or to. ``targets`` is its ``targetstorage``.
+    """Returns the storages that a migration reads or writes when it copies the guest's volumes.
 
-    A target that does not exist is left out, because the migration's own check reports it.
+    ``targets`` is the parsed parameter ``targetstorage``. A target storage that does not exist is left out,
+    because the migration reports that error itself.
     """
     copied: set[str] = set()
     for here in {each.volume.storage for each in named(config) if not each.snapshot}:
@@ -57,10 +61,10 @@ def _volume(key: str, source: str) -> VolumeId:
 
 
 def import_rates_kib_s(ctx: Context, settings: Mapping[str, str], asked: int | None) -> dict[str, int]:
-    """Returns the speed limit in KiB/s for each drive with ``import-from``, by the drive's key.
+    """Returns the bandwidth limit in KiB/s for each drive that has the option ``import-from``, by key.
 
-    Imports use the limit for ``restore``, as in Proxmox VE's schema. Raises ``ParameterError`` for an invalid
-    source.
+    Imports use the limit that is configured for ``restore``, as in Proxmox VE's API schema. Raises
+    ``ParameterError`` if ``import-from`` is neither an absolute path nor a volume.
     """
     rates = {}
     for key, value in settings.items():

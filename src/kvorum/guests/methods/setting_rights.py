@@ -1,7 +1,7 @@
 """Checks the caller's privileges for setting, deleting and reverting each setting of a guest.
 
-Each privilege covers the settings that its documentation names. Only root can change settings that run
-programs on the node or give a guest the node's devices.
+Settings are assigned to privileges as the documentation of each privilege describes. Only root can change
+settings that run programs on the node or give a guest access to the node's devices.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _PRIVILEGES = {
 }  # fmt: skip
 """The settings that each privilege covers, without their index (``net`` stands for ``net0``, ``net1``, …).
 
-Drives are handled in ``privileges``. All other settings need ``VM.Config.Options``.
+The function ``privileges`` handles drives separately. All other settings need ``VM.Config.Options``.
 """
 _BY_FAMILY = {family: privilege for privilege, families in _PRIVILEGES.items() for family in families}
 _ROOT_ONLY = frozenset({"args", "hookscript", "hostpci", "parallel", "virtiofs"})
@@ -74,10 +74,10 @@ def check_change(
 
 
 def check_given(ctx: Context, settings: Mapping[str, str], present: GuestConfig | None = None) -> None:
-    """Check that the caller may use the devices, snippets and bridges in the new values.
+    """Check that the caller may use the host devices, snippets and bridges that ``settings`` refer to.
 
-    ``present`` is the guest's configuration. Unchanged snippets and bridges need no further privilege. Raises
-    ``PermissionDenied``.
+    ``present`` is the guest's current configuration. Snippets and bridges that are the same in ``present``
+    are not checked. Raises ``PermissionDenied``.
     """
     had = present.settings if present is not None else {}
     for key, value in sorted(settings.items()):
@@ -88,10 +88,10 @@ def check_given(ctx: Context, settings: Mapping[str, str], present: GuestConfig 
 
 
 def check_cloned(ctx: Context, vmid: int, settings: Mapping[str, str]) -> None:
-    """Check that the caller may give a clone these settings of its original. Raises ``PermissionDenied``.
+    """Check that the caller may copy these settings from a guest to its clone. Raises ``PermissionDenied``.
 
-    Any user may clone a guest that has a hook script, although only root can set one. Root chose the script,
-    and it gives the clone no access to the node.
+    If a guest has a root-only setting, only root may clone the guest. The exception is ``hookscript``. Root
+    chose that script, and it gives the clone no access to the node.
     """
     paths = {key for key, disk in readable(settings).items() if disk.file.startswith("/")}
     for key, value in sorted(settings.items()):
@@ -104,7 +104,7 @@ def check_cloned(ctx: Context, vmid: int, settings: Mapping[str, str]) -> None:
 
 
 def check_cards(ctx: Context, settings: Mapping[str, str], had: Mapping[str, str]) -> None:
-    """Check that the caller may use the bridge and VLANs of each new or reconnected network card.
+    """Check that the caller may use the bridges and VLANs of the network cards in ``settings``.
 
     ``had`` contains the guest's previous settings. A card whose bridge and VLANs are unchanged is not
     checked. Raises ``PermissionDenied``.
@@ -119,7 +119,10 @@ def _family(key: str) -> str:
 
 
 def _is_disc(value: str) -> bool:
-    """Returns whether a drive is a cloud-init drive, or a CD drive with an ISO image or no volume."""
+    """Returns whether a drive counts as a CD for the purpose of privileges.
+
+    This is true for a cloud-init drive, and for a CD drive that holds an ISO image or has no volume.
+    """
     try:
         disk = Disk.parse(value)
     except ValueError:
@@ -164,7 +167,11 @@ def _place(value: str) -> tuple[str | None, str, str]:
 
 
 def _check_bridge(ctx: Context, key: str, nic: Nic) -> None:
-    """Require ``SDN.Use`` on a card's bridge, or on its VLAN if the card has a tag and no trunks."""
+    """Require ``SDN.Use`` on a network card's bridge.
+
+    If the card has a VLAN tag and no trunks, the privilege is required on that VLAN instead. Only root may
+    add a card without a bridge.
+    """
     if nic.bridge is None and is_root(ctx):
         return
     if nic.bridge is None:

@@ -20,7 +20,10 @@ class _WithSettings(Parameters):
     @model_validator(mode="before")
     @classmethod
     def _no_unused(cls, given: dict[str, object]) -> dict[str, object]:
-        """Raise ``ParameterError`` for ``unusedN``: the setting is documented, but only the node sets it."""
+        """Raise ``ParameterError`` if the request sets ``unused0``, ``unused1``, and so on.
+
+        The API documents these settings, but only Kvorum itself may set them.
+        """
         if wrong := sorted(name for name in given if re.fullmatch(r"unused\d+", name)):
             why = "is set by the node; run 'qm disk rescan' to find volumes of the VM that are not attached"
             raise ParameterError(dict.fromkeys(wrong, why))

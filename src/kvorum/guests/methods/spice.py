@@ -49,7 +49,8 @@ class SpiceSocketParameters(GuestPath):
 async def spice(ctx: Context, p: SpiceParameters) -> ViewerFile[SpiceConfig]:
     """Returns a SPICE configuration to connect to the virtual machine.
 
-    The format ``spiceconfig`` returns the file that virt-viewer opens. The client must connect within 40 s.
+    With the response format ``spiceconfig``, the answer is a connection file for virt-viewer. The client must
+    connect within 40 s.
     """
     manager = ctx.service(GuestManager)
     guest = manager.need_running(p.vmid)
@@ -79,10 +80,10 @@ async def spice(ctx: Context, p: SpiceParameters) -> ViewerFile[SpiceConfig]:
 @method("GET", f"/kvorum{_BASE}/spicesocket", permission=Anyone(), where=Where.NODE, protected=True,
         websocket=True)  # fmt: skip
 async def channel(ctx: Context, p: SpiceSocketParameters) -> Conversation:
-    """Opens a websocket for one channel of a SPICE session, for the node's spiceproxy.
+    """Opens a websocket for one channel of a SPICE session. The node's spiceproxy calls this method.
 
-    The ticket identifies the session. The client sends the session's password in the channel, and the
-    permission of the session's user is checked again.
+    The ticket identifies the session. The user who created the session must still have ``VM.Console`` on the
+    VM. The SPICE client must send the session's password over the channel.
     """
     ticket = ctx.service(Authentication).spice_ticket_of(p.ticket)
     if ticket is None or (ticket.vmid, ticket.node) != (p.vmid, ctx.store.node.lower()):

@@ -304,7 +304,7 @@ async def suspend(ctx: Context, p: SuspendParameters) -> Work:
     commands=(Command("qm resume", "vmid"),),
 )  # fmt: skip
 async def resume(ctx: Context, p: ResumeParameters) -> Work:
-    """Resume virtual machine, from its memory in QEMU or on disk."""
+    """Resume a virtual machine that was paused or suspended to disk."""
     manager = ctx.service(GuestManager)
     if manager.registry.config(p.vmid).lock == SUSPENDED and manager.running(p.vmid) is None:
         manager.check_quorum()
@@ -339,7 +339,9 @@ def require_right_to_disk(
 ) -> None:
     """Check that the caller may save a guest's memory to this storage.
 
-    ``flag`` and ``place`` are the names that ``to_disk`` and ``storage`` have in the API, for error messages.
+    ``flag`` and ``place`` are used in error messages. ``flag`` is the API's name for the parameter
+    ``to_disk``, and ``place`` is its name for ``storage``.
+
     Raises ``PermissionDenied`` if a privilege is missing, and ``ParameterError`` if ``storage`` is given
     without ``to_disk``.
     """

@@ -20,9 +20,10 @@ class Transport(TypedDict):
 
 
 def transport(store: Store, type: str | None = None, network: str | None = None) -> Transport:
-    """Returns the encryption and the network for a migration. The defaults are the cluster's options.
+    """Returns whether a migration is encrypted, and which network it uses.
 
-    Raises ``ParameterError`` for an invalid network, and ``GuestError`` for an invalid option of the cluster.
+    ``type`` and ``network`` default to the values in the cluster's option ``migration``. Raises
+    ``ParameterError`` if ``network`` is invalid, and ``GuestError`` if the cluster's option is invalid.
     """
     if network is not None:
         try:
@@ -40,7 +41,7 @@ def transport(store: Store, type: str | None = None, network: str | None = None)
 def cluster_transport(store: Store, option: str = "migration") -> dict[str, str]:
     """Returns the ``type`` and ``network`` in the cluster's option ``migration`` or ``replication``.
 
-    A property that is not set has no key. Raises ``GuestError`` if the option is invalid.
+    Properties that are not set are left out of the result. Raises ``GuestError`` if the option is invalid.
     """
     try:
         return _options(cluster_option(store, option))

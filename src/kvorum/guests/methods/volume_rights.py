@@ -1,8 +1,10 @@
 """Checks which files and volumes the caller may use as a guest's drives.
 
-A drive may use a volume of the guest itself, or an ISO image as a CD. A volume of another guest needs a
-privilege on that guest, or ``Datastore.Allocate`` on the storage. Some programs, such as the Kubernetes CSI
-plugin, name their volumes after ids that no guest has. To use such volumes, they need ``Datastore.Allocate``.
+A drive may use one of the guest's own volumes, or an ISO image as a CD. To use a volume of another guest, the
+caller needs a privilege on that guest, or ``Datastore.Allocate`` on the storage.
+
+Some programs, such as the Kubernetes CSI plugin, name their volumes after ids that no guest has. These
+programs need ``Datastore.Allocate`` to use their volumes.
 """
 
 from __future__ import annotations
@@ -36,8 +38,8 @@ def check_drive_rights(
 ) -> None:
     """Check that the caller may use the drives and the ``vmstatestorage`` in these settings.
 
-    ``present`` is the guest's configuration, or ``None`` for a new guest. Raises ``PermissionDenied``, and
-    ``ParameterError`` for a volume that can't be a disk.
+    ``present`` is the guest's current configuration, or ``None`` for a new guest. Raises ``PermissionDenied``
+    if a privilege is missing, and ``ParameterError`` for a volume that can't be used as a disk.
     """
     for key, value in settings.items():
         if is_disk_key(key) or (key.startswith("unused") and key[6:].isdigit()):
@@ -86,10 +88,11 @@ def _check_source(ctx: Context, vmid: int, key: str, volume: VolumeId) -> None:
 
 
 def check_volume(ctx: Context, vmid: int, volume: VolumeId, privilege: str) -> None:
-    """Raise ``PermissionDenied`` if ``volume`` is not the guest's own and the caller may not use it.
+    """Check that the caller may use ``volume`` for the guest ``vmid``. Raises ``PermissionDenied``.
 
-    The caller needs ``privilege`` on the guest that owns the volume, or ``Datastore.Allocate`` on the
-    storage. ISO images belong to nobody, so they are always permitted.
+    The guest's own volumes are always permitted. ISO images are permitted too, because they have no owner.
+    For any other disk image, the caller needs ``privilege`` on the guest that owns it, or
+    ``Datastore.Allocate`` on the storage.
     """
     if content(volume) == "images" and (whose := owner(volume)) != vmid:
         _need_owners(ctx, whose, volume, privilege)
@@ -107,7 +110,7 @@ def check_resized(ctx: Context, config: GuestConfig, key: str) -> None:
 
 
 def check_copied(ctx: Context, config: GuestConfig, settings: Mapping[str, str]) -> None:
-    """Check that the caller may use the original's volumes for a clone.
+    """Check that the caller may clone the volumes of a guest's drives.
 
     Raises ``PermissionDenied`` if a privilege is missing, and ``GuestError`` for a volume of the wrong
     content type.

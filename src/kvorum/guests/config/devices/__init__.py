@@ -1,7 +1,7 @@
 """Parses the devices in a guest's configuration.
 
-Each class parses a property string, and prints it with ``str()``. An unknown property raises an error that
-lists the allowed ones.
+Each class parses a property string (``key=value,key=value``). ``Disk`` and ``Nic`` can be converted back with
+``str()``. An unknown property raises an error that lists the allowed ones.
 """
 
 from kvorum.guests.config.devices.disk import (

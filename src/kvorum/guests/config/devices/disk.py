@@ -1,4 +1,4 @@
-"""Parses drives: disks, CD drives, and the volumes of the firmware and the TPM. Also sizes such as ``4G``."""
+"""Parses disks, CD drives, the volumes of the firmware and the TPM, and sizes such as ``4G``."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from kvorum.core.ids import VolumeId
 
 BUSES = {"ide": 4, "sata": 6, "scsi": 31, "virtio": 16}
 STATE_DISKS = ("efidisk0", "tpmstate0")
-"""Volumes that are connected to no bus: the variables of the UEFI firmware, and the TPM's state."""
+"""The keys of the two volumes that are not on a bus. They hold the UEFI variables and the TPM's state."""
 
 _DISK_KEYS = frozenset(
     [
@@ -100,18 +100,21 @@ _UNITS = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 
 @dataclass(frozen=True, slots=True)
 class Disk:
-    """A drive: a volume, an empty CD drive, or the description of a new disk."""
+    """A drive of a guest. It can refer to an existing volume, be an empty CD drive, or request a new disk."""
 
     file: str
-    """``STORAGE:NAME``, an absolute path, ``none``, or ``STORAGE:SIZE_IN_GIB`` for a new disk."""
+    """The drive's medium: a volume (``STORAGE:NAME``) or an absolute path.
+
+    ``STORAGE:SIZE_IN_GIB`` requests a new disk. ``none`` and ``cdrom`` both mean an empty drive.
+    """
     options: Mapping[str, str]
 
     @classmethod
     def parse(cls, text: str) -> Disk:
         """Parse ``FILE,key=value,…``. Raises ``ValueError`` only if ``FILE`` is missing or invalid.
 
-        The options are validated separately by ``check``, so that a drive's volume is known even if they are
-        wrong.
+        The options are validated separately by ``check``, so that a drive with invalid options still has a
+        known volume.
         """
         file, options = "", {}
         for key, value in property_string.parts(text):
@@ -210,7 +213,10 @@ def _check_told(key: str, value: str) -> None:
 
 
 def bus_disk(text: str) -> Disk:
-    """Parse and check a drive on a bus. Raises ``ValueError``, also for EFI-only or TPM-only options."""
+    """Parse and check an IDE, SATA, SCSI or VirtIO drive. Raises ``ValueError`` if it is invalid.
+
+    Options that exist only for ``efidisk0`` or ``tpmstate0`` are refused.
+    """
     disk = Disk.parse(text)
     disk.check()
     for key in disk.options:

@@ -1,4 +1,4 @@
-"""Parses the machine itself: CPU, memory, machine type, display, guest agent and boot order."""
+"""Parses the settings for CPU, memory, machine type, display, guest agent and boot order."""
 
 from __future__ import annotations
 
@@ -124,7 +124,7 @@ class Agent:
 
 @dataclass(frozen=True, slots=True)
 class Machine:
-    """The machine type (``pc``, ``q35`` or a versioned one) and its options."""
+    """The machine type, such as ``pc``, ``q35`` or ``pc-q35-10.0``, and its options."""
 
     type: str
     viommu: str = ""
@@ -132,7 +132,10 @@ class Machine:
     aw_bits: int | None = None
     """The address width of the IOMMU."""
     sleep: Mapping[str, bool] = field(default_factory=dict)
-    """Maps ``s3`` (suspend to RAM) and ``s4`` (to disk) to whether they are allowed, if they are set."""
+    """Whether the sleep states ``s3`` (suspend to RAM) and ``s4`` (suspend to disk) are allowed.
+
+    A state has no entry if the configuration does not mention it.
+    """
 
     _FORM: ClassVar[re.Pattern[str]] = re.compile(
         r"pc|q35|pc-(?:i440fx|q35)-\d+(?:\.\d+)+(?:\+pve\d+)?(?:\.pxe)?"

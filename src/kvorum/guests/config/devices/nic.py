@@ -116,7 +116,7 @@ class Nic:
 
     @property
     def queues(self) -> int:
-        """The number of queues of the card and its tap. Only virtio cards have more than one."""
+        """The number of queues that the card and its tap device use. Only virtio cards can have several."""
         return max(1, int(self.options.get("queues", "0"))) if self.model == "virtio" else 1
 
     def with_mac(self, mac: str) -> Nic:
