@@ -1,7 +1,7 @@
-"""Corosync: bindings to its libraries (cpg, quorum, votequorum, cmap, cfg), and the document corosync.conf.
+"""Provides bindings to Corosync's libraries, and reads and edits corosync.conf.
 
-The classes and functions for corosync.conf are imported at their first use, since commands that only query
-corosync don't need them.
+The libraries are cpg, quorum, votequorum, cmap and cfg. The classes and functions for corosync.conf are
+imported at their first use, since commands that only query Corosync don't need them.
 """
 
 from typing import TYPE_CHECKING

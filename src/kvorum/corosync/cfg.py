@@ -1,4 +1,4 @@
-"""Corosync's administrative service: reloads the configuration, removes nodes, returns their addresses."""
+"""Wraps Corosync's cfg service, which reloads the configuration, stops nodes and looks up addresses."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""Corosync's configuration map (cmap_overview(3)): reads, sets, lists and tracks keys, and reads statistics.
+"""Reads, sets, lists and tracks the keys in Corosync's configuration map (cmap_overview(3)).
 
-Values have Python's own types: integers, floats, ``str``, and ``bytes`` for binary data.
+Corosync's statistics are read in the same way, from a second map. Values are converted to Python types:
+``int``, ``float``, ``str``, and ``bytes`` for binary data.
 """
 
 from __future__ import annotations
@@ -62,7 +63,10 @@ KeyChange = Callable[[str, Value | None, Value | None], None]
 
 
 class Cmap(Handle):
-    """A connection to one of the maps. Raises ``CorosyncGone`` if corosync is not running."""
+    """A connection to Corosync's configuration map or statistics map.
+
+    Raises ``CorosyncGone`` if Corosync is not running.
+    """
 
     _service = "cmap"
     _prefix = "cmap"
@@ -100,7 +104,7 @@ class Cmap(Handle):
         return value.decode("utf-8", "replace") if isinstance(value, bytes) else str(value)
 
     def set(self, key: str, value: Value, kind: Kind) -> None:
-        """Set a key to a value of this type."""
+        """Set a key to ``value``, and store it with the type ``kind``."""
         if kind is Kind.STRING:
             data = str(value).encode()
         elif kind is Kind.BINARY:
@@ -132,9 +136,9 @@ class Cmap(Handle):
                 self._call("cmap_iter_finalize", iterator[0])
 
     def items(self, prefix: str = "") -> dict[str, Value]:
-        """Returns all keys below a prefix with their values.
+        """Returns all keys that begin with ``prefix``, with their values.
 
-        Keys that disappear in the meantime are left out.
+        A key that is deleted during this call is left out.
         """
         result: dict[str, Value] = {}
         for key in list(self.keys(prefix)):
@@ -145,7 +149,10 @@ class Cmap(Handle):
         return result
 
     def track(self, key: str, change: KeyChange, *, prefix: bool = False) -> None:
-        """Call ``change`` whenever a key, or any key below a prefix, is added, changed or removed."""
+        """Call ``change`` whenever ``key`` is added, changed or removed.
+
+        With ``prefix``, all keys that begin with ``key`` are tracked.
+        """
 
         def notified(_h: int, _track: int, _event: int, name: Any, new: Any, old: Any, _user: Any) -> None:
             text, now, before = ffi.string(name).decode(), _notified(new), _notified(old)

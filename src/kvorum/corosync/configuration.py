@@ -1,6 +1,7 @@
-"""A typed view of corosync.conf (the cluster's name, nodes, links and votes), with methods to edit it.
+"""Provides a typed view of corosync.conf (cluster name, nodes, links, votes), with methods to edit it.
 
-A ``Configuration`` is immutable. It keeps its document, so that rendering preserves unknown content.
+A ``Configuration`` is immutable, so each edit returns a copy. It keeps the whole parsed file, so comments and
+unknown settings are preserved when the file is written again.
 """
 
 from __future__ import annotations
@@ -14,8 +15,11 @@ MAX_LINKS = 8
 TOKEN_MS = 1000
 TOKEN_COEFFICIENT_MS = 125
 SEQNO_UNCHANGED_ROTATIONS = 1
-"""The number of idle rotations after which Corosync's token pauses (``seqno_unchanged_const`` in
-corosync.conf(5); the default is 30). Each rotation wakes every node and delays the next message."""
+"""How many times Corosync's token circles an idle cluster before it pauses.
+
+This is ``seqno_unchanged_const`` in corosync.conf(5). Kvorum lowers it from the default of 30, because each
+rotation wakes every node and delays the next message.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,12 +53,12 @@ class Configuration:
 
     @classmethod
     def read(cls, text: str) -> Configuration:
-        """Parse a text. Raises ``DocumentError`` with the number of the wrong line."""
+        """Parse the text of a corosync.conf. Raises ``DocumentError`` with the number of the invalid line."""
         return cls.of(parse(text))
 
     @classmethod
     def of(cls, document: Section) -> Configuration:
-        """Returns the configuration in a document. Raises ``DocumentError``."""
+        """Returns the configuration that a parsed corosync.conf describes. Raises ``DocumentError``."""
         totem = document.joined("totem")
         if totem is None:
             raise DocumentError("corosync.conf has no section 'totem'")
@@ -70,14 +74,17 @@ class Configuration:
 
     @property
     def totem(self) -> Section:
-        """The content of the section totem. Do not edit it."""
+        """The content of the ``totem`` section, for reading only."""
         section = self.document.joined("totem")
         assert section is not None
         return section
 
     @property
     def two_node(self) -> bool:
-        """Whether one of the two nodes has quorum on its own (``two_node`` in votequorum(5))."""
+        """Whether this is a two-node cluster in which a single node has quorum.
+
+        This requires the option ``two_node`` (votequorum(5)), one vote for each node, and no quorum device.
+        """
         quorum = self.document.joined("quorum")
         asked = quorum is not None and (quorum.get("two_node") or "0") != "0"
         return asked and self.device is None and [node.votes for node in self.nodes] == [1, 1]
@@ -89,7 +96,7 @@ class Configuration:
 
     @property
     def total_votes(self) -> int:
-        """All votes, including those of the device."""
+        """The sum of all votes, including those of the quorum device."""
         return sum(node.votes for node in self.nodes) + (self.device.votes if self.device else 0)
 
     @property
@@ -143,7 +150,7 @@ class Configuration:
         )
 
     def link_options(self, link: int) -> dict[str, str]:
-        """Returns the options of a link in totem's section ``interface``, such as ``knet_link_priority``."""
+        """Returns a link's options, such as ``knet_link_priority``, from its ``interface`` section."""
         _, section = self._interface(link)
         return {k: v for k, v in section.values().items() if k != "linknumber"} if section else {}
 
@@ -164,7 +171,7 @@ class Configuration:
         )
 
     def without_link(self, link: int) -> Configuration:
-        """Remove a link: every node's address on it, and its ``interface`` section in totem."""
+        """Remove a link's ``interface`` section, and every node's address on that link."""
         document = self.document
         for node in self.nodes:
             document = _with_node_changed(document, node.name, lambda s: s.unset(f"ring{link}_addr"))
@@ -185,9 +192,10 @@ class Configuration:
         return self._edit(self.document.with_section(new, instead_of=totem))
 
     def _interface(self, link: int) -> tuple[Section, Section | None]:
-        """Returns the totem section that holds a link's ``interface``, and that ``interface``.
+        """Returns a pair: the ``totem`` section that configures a link, and the link's ``interface`` section.
 
-        If the link has no ``interface``, returns the last totem section and ``None``.
+        A file may have several ``totem`` sections. If the link has no ``interface`` section, the result is
+        the last ``totem`` section and ``None``.
         """
         for totem in self.document.sections("totem"):
             for section in totem.sections("interface"):
@@ -251,7 +259,10 @@ def _set(key: str, value: str) -> Callable[[Section], Section]:
 
 
 def _listed(document: Section, name: str) -> tuple[Section, Section]:
-    """Returns the nodelist and the section of a node. Raises ``DocumentError`` if the node does not exist."""
+    """Returns the ``nodelist`` section and, within it, the section of the node ``name``.
+
+    Raises ``DocumentError`` if the node does not exist.
+    """
     nodelist = document.section("nodelist")
     for section in nodelist.sections("node") if nodelist else ():
         if nodelist is not None and _node(section).name == name:

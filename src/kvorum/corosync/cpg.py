@@ -1,4 +1,4 @@
-"""Corosync's closed process groups (cpg_overview(8)), which deliver messages in a total order."""
+"""Wraps Corosync's closed process groups (cpg_overview(8)), which deliver messages in a total order."""
 
 from __future__ import annotations
 
@@ -50,7 +50,10 @@ class Departure:
 
 @dataclass(frozen=True, slots=True)
 class RingId:
-    """The id of a totem membership: the node that formed it, and an increasing number."""
+    """The id of a ring. Corosync's totem protocol forms a new ring whenever nodes join or leave.
+
+    The id has two parts: the node that formed the ring, and an increasing sequence number.
+    """
 
     nodeid: int
     seq: int
@@ -63,16 +66,21 @@ class RingId:
 Deliver = Callable[[int, int, bytes], None]
 """Called with (node id, process id, message) for each message, in the same order at every member."""
 GroupChange = Callable[[tuple[Address, ...], tuple[Departure, ...], tuple[Departure, ...]], None]
-"""Called with (members, left, joined) when the group changes, in order with the messages."""
+"""Called with (members, left, joined) when the group changes.
+
+The calls are ordered with the messages, so every member sees a change between the same two messages.
+"""
 TotemChange = Callable[[RingId, tuple[int, ...]], None]
-"""Called with (ring id, node ids) once after joining, and then for each new totem ring. For a new ring, it is
-called after ``GroupChange``."""
+"""Called with (ring id, node ids) once after joining, and then whenever the nodes form a new ring.
+
+For a new ring, ``GroupChange`` is called first.
+"""
 
 
 class Cpg(Handle):
-    """A member of one group.
+    """A connection through which this process joins one group and exchanges messages with its members.
 
-    A message may be at most ``max_message_bytes`` long (about 1 MB); the caller must split larger ones.
+    A message may be at most ``max_message_bytes`` long (about 1 MB). The caller must split larger ones.
     Raises ``CorosyncGone`` if Corosync is not running, and ``CorosyncMissing`` if its libraries are not
     installed.
     """
@@ -101,15 +109,18 @@ class Cpg(Handle):
         self._open("cpg_model_initialize", _MODEL_V1, model, ffi.NULL)
 
     async def join(self, group: str, *, timeout: float = 10.0) -> None:
-        """Join a group. The first ``group_change`` reports that this process is a member.
+        """Join a group. The first call of the ``group_change`` callback confirms the membership.
 
-        Raises ``CorosyncBusy`` if Corosync does not accept this within ``timeout`` seconds.
+        Raises ``CorosyncBusy`` if Corosync does not accept the request within ``timeout`` seconds.
         """
         name = _name(group)
         await self._patiently(lambda: self._call("cpg_join", name), timeout)
 
     async def leave(self, group: str, *, timeout: float = 10.0) -> None:
-        """Leave the group. The last ``group_change`` reports that this process is no longer a member."""
+        """Leave the group.
+
+        A last call of the ``group_change`` callback confirms that this process has left.
+        """
         name = _name(group)
         await self._patiently(lambda: self._call("cpg_leave", name), timeout)
 

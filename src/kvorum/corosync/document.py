@@ -1,8 +1,8 @@
 """Parses, edits and renders the text of corosync.conf (corosync.conf(5)) without losing anything.
 
 A document is a tree of sections, entries (``key: value``) and notes (comments, blank lines). Each item keeps
-its original text, so parts that were not edited are rendered byte for byte. New lines are indented by two
-blanks per level. All objects are immutable: an edit returns a new document.
+its original text, so parts that were not edited are rendered byte for byte. Added lines are indented by two
+spaces per level. All objects are immutable, so an edit returns a new document.
 """
 
 from __future__ import annotations
@@ -17,11 +17,17 @@ from kvorum.core.plain_text import BYTE_ORDER_MARK, lines, visible
 _INDENT = "  "
 _KEY = re.compile(r"[a-zA-Z0-9_./-]+")
 _LINE_BYTES = 510
-"""The maximum length of a line, including comments. Corosync refuses a longer one ("Line too long")."""
+"""The maximum length of a line in bytes, including comments.
+
+Corosync refuses a longer line with the error "Line too long".
+"""
 _LOOSE_KEY = 3
 """The minimum length that Corosync accepts for a key outside any section."""
 _BLANKS = " \t\r\n\f\v"
-"""The characters that Corosync treats as whitespace. Others, such as U+00A0, can make a line invalid."""
+"""The characters that Corosync treats as whitespace.
+
+Other Unicode spaces, such as U+00A0, can make a line invalid.
+"""
 
 
 class DocumentError(KvorumError):
@@ -47,7 +53,10 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Section:
-    """A ``name { … }`` block. ``opening`` and ``closing`` are its original lines, or ``None`` if new."""
+    """A ``name { … }`` block.
+
+    ``opening`` and ``closing`` are the original lines with the braces. Both are ``None`` in a new section.
+    """
 
     name: str
     items: tuple[Item, ...] = ()
@@ -57,11 +66,11 @@ class Section:
 
     @classmethod
     def of(cls, name: str, values: dict[str, str], *sections: Section) -> Section:
-        """Returns a new section with these entries, followed by these sections."""
+        """Returns a new section with an entry for each of ``values``, followed by the given subsections."""
         return cls(name, (*(_entry(key, value) for key, value in values.items()), *sections))
 
     def get(self, key: str) -> str | None:
-        """Returns the value of a key. If the key is repeated, the last value counts, as for Corosync."""
+        """Returns the value of a key. If the key is repeated, the last value wins, as it does in Corosync."""
         entry = self.entry(key)
         return entry.value if entry else None
 
@@ -94,17 +103,18 @@ class Section:
         return replace(self, items=(*self.items[: last + 1], new, *self.items[last + 1 :]))
 
     def home(self, name: str, key: str) -> Section | None:
-        """Returns the subsection called ``name`` in which ``key`` must be edited, or ``None``.
+        """Returns the subsection called ``name`` in which an edit of ``key`` takes effect.
 
-        Corosync merges sections of the same name, and the last entry of a key wins. So this returns the last
-        such section that contains the key, or the last one of all if none contains it.
+        Corosync merges sections of the same name, and uses the last value of a repeated key. So the result is
+        the last subsection of this name that contains the key. If none contains the key, the result is simply
+        the last subsection of this name. Returns ``None`` if no subsection has this name.
         """
         found = self.sections(name)
         having = [section for section in found if section.entry(key) is not None] or list(found)
         return having[-1] if having else None
 
     def joined(self, name: str) -> Section | None:
-        """Returns all sections with this name as a single one, as Corosync reads them."""
+        """Returns all subsections with this name merged into one, which is how Corosync reads them."""
         found = self.sections(name)
         if len(found) < 2:
             return found[0] if found else None
@@ -116,13 +126,16 @@ class Section:
         return replace(self, items=kept)
 
     def with_section(self, new: Section, *, instead_of: Section | None = None) -> Section:
-        """Returns a copy with another section, which replaces ``instead_of`` or is added at the end."""
+        """Returns a copy in which the subsection ``new`` replaces ``instead_of``.
+
+        Without ``instead_of``, the new subsection is added at the end.
+        """
         if instead_of is not None:
             return replace(self, items=tuple(new if item is instead_of else item for item in self.items))
         return replace(self, items=(*self.items, new))
 
     def without_section(self, old: Section) -> Section:
-        """Returns a copy without one of its sections."""
+        """Returns a copy without the subsection ``old``."""
         return replace(self, items=tuple(item for item in self.items if item is not old))
 
 
@@ -130,10 +143,10 @@ Item: TypeAlias = Note | Entry | Section
 
 
 def parse(text: str) -> Section:
-    """Parse corosync.conf into its root, which is a section without a name.
+    """Parse corosync.conf and return the root of its tree, which is a section without a name.
 
-    Raises ``DocumentError`` with the line's number for an unmatched brace, an invalid line, or a line that is
-    too long for Corosync.
+    Raises ``DocumentError`` with the line number if a brace is unmatched, or if a line is invalid or too long
+    for Corosync.
     """
     stack: list[tuple[str, str, int, list[Item]]] = [("", "", 0, [])]
     for number, raw in enumerate(lines(text.removeprefix(BYTE_ORDER_MARK)), 1):

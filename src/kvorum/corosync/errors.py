@@ -1,11 +1,11 @@
-"""The errors of Corosync's libraries as exceptions.
+"""Defines the exceptions for the error codes of Corosync's libraries.
 
-CorosyncError            any error code; ``name`` is Corosync's own, such as CS_ERR_TOO_BIG
+CorosyncError            any error code; ``name`` is Corosync's name for it, such as CS_ERR_TOO_BIG
 ├── CorosyncMissing      the libraries are not installed
 ├── CorosyncGone         corosync is not running or has ended: open a new handle
 ├── CorosyncBusy         CS_ERR_TRY_AGAIN: flow control or a membership change; the call may work soon
 ├── CorosyncNotFound     the key, node or group does not exist
-└── CorosyncDenied       only root, and users named in corosync.conf, may do this
+└── CorosyncDenied       the call is only allowed for root and for users named in corosync.conf
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class CorosyncGone(CorosyncError):
 
 
 class CorosyncBusy(CorosyncError):
-    """Corosync can't accept the call now (flow control, a membership change). It may work soon."""
+    """Corosync can't accept the call now, because of flow control or a membership change. Retry soon."""
 
 
 class CorosyncNotFound(CorosyncError):
@@ -75,11 +75,11 @@ class CorosyncNotFound(CorosyncError):
 
 
 class CorosyncDenied(CorosyncError):
-    """Only root, and users named in Corosync's configuration, may do this."""
+    """The call is only allowed for root and for users named in Corosync's configuration."""
 
 
 def error_of(call: str, code: int) -> CorosyncError:
-    """Returns the exception for an error code of ``call``."""
+    """Returns the exception for an error code. ``call`` is the name of the C function that failed."""
     name = NAMES.get(code, f"CS_ERR_{code}")
     match name:
         case "CS_ERR_LIBRARY" | "CS_ERR_BAD_HANDLE":

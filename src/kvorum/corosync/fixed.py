@@ -1,8 +1,8 @@
-"""Finds the changes of corosync.conf that a running Corosync ignores. Pure.
+"""Finds the changes to corosync.conf that a running Corosync ignores. Pure.
 
-Corosync reports a successful reload and increases ``config_version`` even if it ignores a change. At most, it
-logs "Modified entry 'totem.transport' in corosync.conf cannot be changed at run-time". The change then takes
-effect when a node restarts, which may cut the node off.
+Even if Corosync ignores a change, it reports a successful reload and adopts the new ``config_version``. At
+most, it logs "Modified entry 'totem.transport' in corosync.conf cannot be changed at run-time". The ignored
+change takes effect later, when a node restarts, and may then cut that node off from the cluster.
 
 The tables below were made by trying each key of corosync.conf(5) and votequorum(5).
 ``tests/lab/test_corosync_keys.py`` checks them against the installed Corosync.
@@ -40,7 +40,7 @@ AT_START: Mapping[str, str] = {
 }
 """The settings that Corosync only reads when it starts, with their defaults."""
 LINK_AT_START: Mapping[str, str] = {"knet_transport": "udp", "mcastport": ""}
-"""The settings of a link (totem's section ``interface``) that Corosync only reads when it starts."""
+"""The settings in a link's ``interface`` section that Corosync only reads when it starts."""
 LINK_AT_START_UDP: Mapping[str, str] = {
     "bindnetaddr": "",
     "broadcast": "no",
@@ -73,10 +73,10 @@ def ignored(old: Configuration, new: Configuration) -> list[str]:
 
 
 def moved(old: Configuration, new: Configuration) -> Iterator[tuple[ConfiguredNode, int, str]]:
-    """Yields (old node, link, new address) for each changed address. Corosync refuses such a change.
+    """Yields (old node, link, new address) for each node address that differs between ``old`` and ``new``.
 
-    Only IP addresses are compared. Host names are left for Corosync to check, because a new name may resolve
-    to the same address.
+    A running Corosync refuses to change an address. Only IP addresses are compared. Host names are left for
+    Corosync to check, because a new name may resolve to the same address.
     """
     after = {node.nodeid: node for node in new.nodes}
     for node in old.nodes:

@@ -1,10 +1,12 @@
-"""The base of all connections to Corosync: waiting, dispatching and closing.
+"""Provides ``Handle``, the base class of all connections to Corosync.
 
-Use a handle in one thread only. Its callbacks are never called within the C library: events are queued until
-the library's dispatch has returned. So a callback may send, close the handle or raise.
+A handle retries calls while Corosync is busy, dispatches events to callbacks, and closes the connection. Use
+it in one thread only. Callbacks never run inside the C library, because events are queued until the library's
+dispatch function has returned. So a callback may send messages, close the handle or raise an exception.
 
-When Corosync exits, the call that notices this raises ``CorosyncGone``. If the handle is attached to an event
-loop, the loop also calls ``on_gone``, exactly once. Calling ``close`` does not trigger ``on_gone``.
+When Corosync exits, the first call that notices the exit raises ``CorosyncGone``. If the handle is attached
+to an event loop, the loop also calls ``on_gone``, exactly once. Calling ``close`` does not trigger
+``on_gone``.
 """
 
 from __future__ import annotations
@@ -31,8 +33,10 @@ T = TypeVar("T")
 H = TypeVar("H", bound="Handle")
 
 DISPATCH_BATCH = 64
-"""The maximum number of messages that are dispatched per wake-up, so that a flood does not block the event
-loop."""
+"""The maximum number of messages to dispatch in one turn of the event loop.
+
+The limit keeps a flood of messages from blocking the loop.
+"""
 
 
 class Handle:
@@ -59,7 +63,7 @@ class Handle:
 
     @property
     def fileno(self) -> int:
-        """The descriptor that becomes readable when ``dispatch`` has work, or -1 once it is closed."""
+        """The file descriptor that becomes readable when events are waiting, or -1 after ``close``."""
         return self._fileno
 
     @property
@@ -72,7 +76,7 @@ class Handle:
 
         An exception in a callback goes to the loop's exception handler. Later events are still dispatched.
         """
-        import asyncio  # imported here, since commands with a single query don't need it
+        import asyncio  # imported here, since commands that only make one query don't need it
 
         assert self._loop is None, "attached twice"
         self._require()
@@ -82,9 +86,10 @@ class Handle:
         self._loop.call_soon(self._readable)
 
     def dispatch(self, limit: int = DISPATCH_BATCH) -> int:
-        """Dispatch at most ``limit`` events without blocking, and return their number.
+        """Dispatch at most ``limit`` events without blocking, and return how many were dispatched.
 
-        Raises ``CorosyncGone`` if Corosync has ended, and whatever a callback raises.
+        Raises ``CorosyncGone`` if Corosync has ended. An exception from a callback is passed on to the
+        caller.
         """
         count = 0
         while count < limit:
@@ -103,7 +108,7 @@ class Handle:
         return count
 
     def close(self) -> None:
-        """Close the connection. No callback is called afterwards. Further calls do nothing."""
+        """Close the connection. No callback is called afterwards. Closing it again does nothing."""
         self._release()
         self._on_gone = None
         self._events.clear()
@@ -111,7 +116,7 @@ class Handle:
     # For subclasses
 
     def _open(self, function: str, *arguments: Any) -> None:
-        """Initialize the service with ``function(handle*, *arguments)``, and get the descriptor."""
+        """Connect to the service with ``function(handle*, *arguments)``, and store the file descriptor."""
         handle = ffi.new("uint64_t *")
         call(self._service, function, handle, *arguments)
         self._handle = int(handle[0])
@@ -137,8 +142,8 @@ class Handle:
     async def _patiently(self, attempt: Callable[[], T], timeout: float) -> T:
         """Retry ``attempt`` while Corosync is busy, and return its result.
 
-        Each retry follows the next event or a pause that keeps doubling, whichever comes first. Raises
-        ``CorosyncBusy`` if Corosync is still busy after ``timeout`` seconds.
+        The pause between attempts doubles from 2 ms up to 100 ms. An event from Corosync ends a pause early.
+        Raises ``CorosyncBusy`` if Corosync is still busy after ``timeout`` seconds.
         """
         import asyncio
 
@@ -209,7 +214,7 @@ class Handle:
                 loop.call_soon(self._readable)
         except CorosyncGone:
             if self._gone is None:
-                raise  # a callback's error from another handle
+                raise  # the error came from a callback that used another handle
         finally:
             if self._events:
                 loop.call_soon(self._readable)
@@ -227,10 +232,11 @@ class Handle:
 async def open_patiently(
     open_handle: Callable[[], H], *, timeout: float, wait: Callable[[float], Awaitable[None]] | None = None
 ) -> H:
-    """Open a handle, retrying until Corosync accepts connections (no event announces that).
+    """Open a handle, and retry until Corosync accepts connections.
 
-    Raises the last ``CorosyncGone`` or ``CorosyncBusy`` after ``timeout`` seconds, and other errors at once.
-    ``wait`` replaces the sleep between attempts (for tests).
+    This has to poll, because no event announces that Corosync is ready. After ``timeout`` seconds, the last
+    ``CorosyncGone`` or ``CorosyncBusy`` is raised. Other errors are raised at once. Tests can pass ``wait``
+    to replace the sleep between attempts.
     """
     import asyncio
 

@@ -1,14 +1,14 @@
-"""Decides whether a new corosync.conf may replace the running one, before it is distributed. Pure.
+"""Decides whether a new corosync.conf is safe to distribute to the nodes of a running cluster. Pure.
 
 The text must be valid, and three further conditions must hold:
 
-1. Corosync applies the change without a restart (``fixed``).
-2. The present nodes keep their majority.
-3. Every majority of the old votes shares a voter with every majority of the new ones.
+1. Corosync can apply the change without a restart (see the module ``fixed``).
+2. The online nodes keep their majority.
+3. Every majority under the old votes has a voter in common with every majority under the new votes.
 
-The third condition matters for a node that is cut off during the change. It still counts the old votes while
-the others count the new ones, and two partitions without a common member could both continue. Changing one
-node by one vote always meets this condition, so larger changes are made in such steps.
+The third condition matters if the network splits during the change. One partition may still count the old
+votes, while the other already counts the new ones. Without this condition, both partitions could have quorum.
+Changing one node by one vote always meets the condition, so larger changes are made one vote at a time.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ BY_HAND = (
     "copy the new file to /etc/corosync/corosync.conf on every node, then run 'systemctl restart "
     "corosync' on all of them; the cluster then adopts it"
 )
-"""The instructions that tell an administrator how to apply a change that needs a restart of Corosync."""
+"""The advice that error messages give if a change needs a restart of Corosync."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,17 +45,19 @@ def judge(
     force: bool = False,
     spread: bool = False,
 ) -> Judgement:
-    """Checks whether ``new_text`` may replace ``old``. ``present`` contains the ids of the online nodes.
+    """Check whether ``new_text`` may replace the configuration ``old``, and return the errors.
 
     The new text must be valid, have a higher version, and keep the cluster's name. It must list every online
-    node under its old id, and the online nodes must still have a majority. If ``present`` is empty, the
-    checks that depend on it are skipped.
+    node under its old id, and the online nodes must still have a majority.
 
-    - ``behind`` names the online nodes that don't run ``old`` yet. Any such node forbids the change.
+    - ``present`` contains the ids of the online nodes. If it is empty, the checks of online nodes and of
+      majorities are skipped.
+    - ``behind`` names the online nodes that still run a version older than ``old``. The change is refused
+      if there are any.
     - ``kept`` requires that the offline nodes stay in the file, too.
-    - ``force`` skips the checks of the majority and of ``behind``.
-    - ``spread`` means that the cluster already uses the new text. Changes that a running Corosync ignores are
-      then allowed, because this node must not fall behind the others.
+    - ``force`` allows the change even if the online nodes lose their majority or some nodes are ``behind``.
+    - ``spread`` means that the cluster already uses the new text. This node must not fall behind the others,
+      so the text may change even the settings that Corosync only reads when it starts.
     """
     try:
         new = Configuration.read(new_text)
@@ -115,7 +117,7 @@ def _nodes(old: Configuration, new: Configuration, present: Set[int], *, kept: b
 
 
 def _links(old: Configuration, new: Configuration) -> list[str]:
-    """Returns an error message for each problem with links or addresses that Corosync would refuse."""
+    """Returns an error message for each invalid link or changed address. Corosync would refuse these."""
     errors = []
     if lacking := [node.name for node in new.nodes if 0 not in node.addresses and 0 in old.links]:
         errors.append(
@@ -157,11 +159,13 @@ def _present(old: Configuration, new: Configuration, present: Set[int], behind: 
 
 
 def _two_majorities(old: Configuration, new: Configuration) -> tuple[str, str] | None:
-    """Looks for two disjoint sets of voters, one with a majority of the old votes and one of the new.
+    """Returns two groups of voters that could both have quorum during the change, or ``None``.
 
-    Returns both sets as text, such as ``n1 and n2``, or ``None`` if there are no such sets. A QDevice that is
-    being added or removed is ignored, because its vote only counts after a settling time
-    (store/protocol/views).
+    The groups have no voter in common. The first has a majority under the old votes, and the second has a
+    majority under the new votes. Each group is returned as text, such as ``n1 and n2``.
+
+    A QDevice is ignored if the change adds it, removes it or alters its votes. This is because the store only
+    counts a QDevice's vote after a settling time (see ``store.protocol.views``).
     """
     was = old.device.votes if old.device else 0
     device = was if new.device and was == new.device.votes else 0
@@ -169,8 +173,9 @@ def _two_majorities(old: Configuration, new: Configuration) -> tuple[str, str] |
     old_total = sum(node.votes for node in old.nodes) + device
     new_total = sum(node.votes for node in new.nodes) + device
     for with_old in {0, device}:
-        # A knapsack over the nodes: for each number of old votes on one side, the most new votes on the
-        # other.
+        # Split the nodes into two sides, as in the knapsack problem. ``best`` maps each possible sum of old
+        # votes on the first side to the highest sum of new votes on the second side, and to the nodes of
+        # the first side.
         best: dict[int, tuple[int, tuple[str, ...]]] = {with_old: (device - with_old, ())}
         for name in names:
             before, after = old.node(name), new.node(name)

@@ -1,7 +1,7 @@
-"""Checks a corosync.conf with Corosync itself, without starting it (``corosync -t``).
+"""Checks a corosync.conf with ``corosync -t``, which tests the file without starting the daemon.
 
-Corosync knows the valid values of each setting and their dependencies, such as the minimum token timeout.
-With an invalid file, no node's Corosync would start again.
+Only Corosync knows all valid values and how the settings depend on each other, such as the minimum token
+timeout. If an invalid file were distributed, Corosync would fail at its next start on every node.
 """
 
 from __future__ import annotations
@@ -15,8 +15,11 @@ LIMIT_S = 3.0
 _SAID = re.compile(r"pars(?:er|e) error(?: in config)?: (.+)")
 _PLACE = re.compile(r"^/\S+?:(\d+): ")
 _HERE = ("local host", "local node")
-"""Errors that contain these words are ignored: they are about the machine that runs the check, not about the
-file. ``judge`` checks the list of nodes instead."""
+"""Phrases that mark an error of ``corosync -t`` as one to ignore.
+
+These errors are about the machine that runs the check, not about the file. ``judge`` checks the list of nodes
+instead.
+"""
 
 
 async def own_check(text: str, program: str = PROGRAM) -> str:

@@ -1,4 +1,7 @@
-"""The quorum service: whether this node's partition is quorate, and its members (quorum_overview(3))."""
+"""Wraps Corosync's quorum service (quorum_overview(3)).
+
+The service reports which nodes are in this node's partition, and whether the partition has quorum.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,10 @@ _MODEL_V1 = 1
 QuorumChange = Callable[[bool, RingId, tuple[int, ...]], None]
 """Called with (quorate, ring id, members' node ids) when any of them changes."""
 NodesChange = Callable[[RingId, tuple[int, ...], tuple[int, ...], tuple[int, ...]], None]
-"""Called with (ring id, members, joined, left) when the membership changes, before ``QuorumChange``."""
+"""Called with (ring id, members, joined, left) when the membership changes.
+
+It is called before ``QuorumChange``.
+"""
 
 
 class Quorum(Handle):

@@ -1,7 +1,7 @@
-"""Describes the configuration that Corosync runs (from its cmap), and finds the matching text. Pure.
+"""Describes the configuration that Corosync is running, and finds the matching corosync.conf. Pure.
 
-The file on disk may have been edited since Corosync read it. So the version, and the nodes with their
-addresses and votes, come from Corosync itself.
+The file on disk may have been edited since Corosync read it. So the version and the node list, including
+addresses and votes, are taken from Corosync's configuration map (cmap).
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ _ADDRESS = re.compile(r"ring(\d)_addr")
 
 @dataclass(frozen=True, slots=True)
 class Running:
-    """The version that a Corosync is running, and the nodes that it knows, sorted by id."""
+    """The ``config_version`` and the node list that a running Corosync uses. The nodes are sorted by id."""
 
     version: int
     nodes: tuple[ConfiguredNode, ...] = field(default=())
 
     @classmethod
     def of(cls, configuration: Configuration) -> Running:
-        """Returns the version and nodes that Corosync would run after starting with this configuration."""
+        """Returns the version and the node list that Corosync would use with this configuration."""
         nodes = sorted(configuration.nodes, key=lambda node: node.nodeid)
         return cls(configuration.config_version, tuple(nodes))
 
@@ -47,15 +47,18 @@ class Running:
         return cls(version, tuple(sorted(nodes, key=lambda node: node.nodeid)))
 
     def mark(self) -> str:
-        """Returns the version and a digest of the nodes, to compare what different nodes run."""
+        """Returns a short string with the version and a hash of the node list.
+
+        Nodes compare these strings to find out whether they run the same configuration.
+        """
         rows = [(n.name, n.nodeid, n.votes, sorted(n.addresses.items())) for n in self.nodes]
         return f"{self.version} {hashlib.sha256(repr(rows).encode()).hexdigest()[:16]}"
 
     def text_among(self, known: Iterable[Configuration | None]) -> Configuration | None:
-        """Returns the first configuration in ``known`` that has the running version and nodes.
+        """Returns the first configuration in ``known`` whose version and nodes match the running Corosync.
 
-        If none matches, returns a copy of the first configuration, changed to the running version and nodes.
-        Returns ``None`` if ``known`` has no configuration.
+        If none matches, the result is a copy of the first configuration, with its version and nodes replaced
+        by the running ones. Returns ``None`` if ``known`` has no configuration.
         """
         candidates = [one for one in known if one is not None]
         for one in candidates:

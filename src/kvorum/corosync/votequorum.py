@@ -1,4 +1,7 @@
-"""The votequorum service: the votes of the nodes and the QDevice, and the votes needed (votequorum(5))."""
+"""Wraps Corosync's votequorum service (votequorum(5)).
+
+The service reports how many votes the nodes and the QDevice have, and how many are needed for quorum.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ QDEVICE_NODEID = 0
 
 
 class Flag(enum.IntFlag):
-    """The flags of votequorum and the QDevice."""
+    """The status flags that votequorum reports about its options, the quorum and the QDevice."""
 
     TWONODE = 1
     QUORATE = 2
@@ -30,7 +33,7 @@ class Flag(enum.IntFlag):
 
 
 class NodeState(enum.IntEnum):
-    """The state of a node for votequorum."""
+    """The membership state of a node, as votequorum reports it."""
 
     UNKNOWN = 0
     MEMBER = 1
@@ -40,13 +43,13 @@ class NodeState(enum.IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class VoteInfo:
-    """The votes of a node, and those of the cluster as this node's partition counts them."""
+    """One node's votes, together with the cluster's vote counts as seen from the local partition."""
 
     nodeid: int
     state: NodeState
     votes: int
     expected: int
-    """The expected total of votes, by this node's configuration."""
+    """The total number of votes that the node ``nodeid`` expects in the cluster."""
     highest_expected: int
     total: int
     """The votes in the partition, including those of the QDevice."""
@@ -96,7 +99,10 @@ class Votequorum(Handle):
         self._open("votequorum_initialize", callbacks)
 
     def info(self, nodeid: int = 0) -> VoteInfo:
-        """Returns the votes of a node (0 is this one). Raises ``CorosyncNotFound`` for an unknown node."""
+        """Returns the votes of a node. The id 0 means the local node.
+
+        Raises ``CorosyncNotFound`` for an unknown node.
+        """
         raw = ffi.new("struct votequorum_info *")
         self._call("votequorum_getinfo", nodeid, raw)
         state = raw.node_state
@@ -118,7 +124,7 @@ class Votequorum(Handle):
         self._call("votequorum_setexpected", votes)
 
     def set_votes(self, nodeid: int, votes: int) -> None:
-        """Set the votes of a node (0 is this one), until the configuration is reloaded."""
+        """Set the votes of a node until the configuration is reloaded. The id 0 means the local node."""
         self._call("votequorum_setvotes", nodeid, votes)
 
     def track(self) -> None:

@@ -1,4 +1,4 @@
-"""CPU models and machine types for the dialogs that create guests. Pure."""
+"""Lists the CPU models and machine types that a user can choose for a guest. Pure."""
 
 from __future__ import annotations
 

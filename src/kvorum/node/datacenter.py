@@ -1,4 +1,4 @@
-"""datacenter.cfg: the cluster's options, their checks, and their format in the API. Pure."""
+"""Validates the cluster-wide options in datacenter.cfg, and converts them for the API. Pure."""
 
 from __future__ import annotations
 
@@ -63,7 +63,11 @@ _FORMATS: Mapping[str, tuple[str | None, Mapping[str, str]]] = {
     "user-tag-access": (None, {"user-allow": "none|list|existing|free", "user-allow-list": ""}),
     "webauthn": (None, {"allow-subdomains": "boolean", "id": "", "origin": "", "rp": ""}),
 }
-"""Maps each option that is a property string to its default key and the allowed values of its keys."""
+"""The formats of the options whose value is a property string (``key=value,key=value``).
+
+Each format is a pair. The first item is the default key, which applies to a value without ``key=``. The
+second item maps each key to its allowed values.
+"""
 _WORDS = {
     "console": "applet|vv|html5|xtermjs",
     "fencing": "watchdog|hardware|both",
@@ -140,9 +144,10 @@ def problems(text: str) -> tuple[Problem, ...]:
 
 
 def next_id_range(text: str) -> tuple[int, int]:
-    """Parse ``next-id``: returns the lower (inclusive) and upper (exclusive) bound of proposed VM ids.
+    """Parse the option ``next-id``, which is the range from which free VM ids are proposed.
 
-    Raises ``ValueError`` for an empty range.
+    Returns the lower bound (inclusive) and the upper bound (exclusive). Raises ``ValueError`` if the range is
+    empty or exceeds the valid VM ids.
     """
     parts = property_string.parse(text)
     lower, upper = int(parts.get("lower", NEXT_ID[0])), int(parts.get("upper", NEXT_ID[1]))
@@ -169,7 +174,10 @@ def without_password(text: str) -> str:
 
 
 def shown(file: OptionsFile) -> dict[str, object]:
-    """Returns the options for the API. Property strings become objects, and invalid ones remain text."""
+    """Returns the options in the API's format.
+
+    A property string (``key=value,…``) becomes a dict. ``bwlimit`` and unparsable values stay text.
+    """
     result: dict[str, object] = {}
     for key, text in file.values.items():
         result[key] = text

@@ -1,4 +1,4 @@
-"""This node's disks, from sysfs and udev's database.
+"""Lists this node's disks from sysfs and udev's database.
 
 Both sources are in memory (in the kernel and on a tmpfs), so a hanging or removed disk causes no delay.
 """
@@ -45,7 +45,7 @@ def disks(
 
 
 def _row(folder: Path, udev: Path, mounted: set[str]) -> Row:
-    """Returns the values that disks and partitions have in common."""
+    """Returns the fields that both disks and partitions have, such as path and size."""
     number = _text(folder / "dev")
     known = _properties(udev, number)
     held = sorted(holder.name for holder in (folder / "holders").glob("*"))
@@ -65,7 +65,7 @@ def _row(folder: Path, udev: Path, mounted: set[str]) -> Row:
 
 
 def _disk(folder: Path, udev: Path) -> Row:
-    """Returns the values that only disks have."""
+    """Returns the fields that only whole disks have, such as model and serial number."""
     known = _properties(udev, _text(folder / "dev"))
     spins = _text(folder / "queue/rotational") == "1"
     row: Row = {

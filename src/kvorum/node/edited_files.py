@@ -1,7 +1,8 @@
-"""Reports errors in the cluster's files as soon as they are written.
+"""Reports errors in the cluster's configuration files as soon as a file is written.
 
-The store accepts a file even if it has errors, so that no work is lost. An invalid entry does not affect the
-other entries. Each node logs the error to its journal, and one node also writes it to the cluster log.
+The store accepts a file even if it has errors, so that an administrator's edits are never lost. An invalid
+entry does not affect the other entries. Each node logs the errors to its journal, and one node also writes
+them to the cluster log.
 """
 
 from __future__ import annotations
@@ -60,7 +61,8 @@ def problems(path: str, text: str) -> tuple[str, ...]:
 async def watch(store: Store, tell: Callable[[str], None]) -> None:
     """Log the errors in the cluster's files, now and after each change.
 
-    One node of the cluster also calls ``tell`` for each error that a change introduces.
+    If a change introduces a new error, ``tell`` is also called with its message. To avoid duplicates, only
+    the online node with the lowest id calls ``tell``.
     """
     known = {path: _of(path, store.read(path)) for path in _CHECKS}
     for sentences in known.values():

@@ -1,4 +1,7 @@
-"""Measures this node with /proc and psutil, without subprocesses or access to devices that could block."""
+"""Measures this node's load and resources with /proc and psutil.
+
+It starts no subprocess and touches no device, because either could block.
+"""
 
 from __future__ import annotations
 
@@ -55,7 +58,7 @@ def cpu_fraction(before: tuple[float, float], after: tuple[float, float]) -> flo
 
 
 def uptime_s() -> int:
-    """Returns the seconds since the node has booted, or in a container since its init process started."""
+    """Returns the node's uptime in seconds. In a container, it counts from the start of the init process."""
     try:
         return max(0, int(time.time() - psutil.Process(1).create_time()))
     except psutil.Error:
@@ -63,7 +66,10 @@ def uptime_s() -> int:
 
 
 def status(record: NodeRecord) -> dict[str, object]:
-    """Returns the answer of ``GET /nodes/{node}/status`` with the values of the last sample."""
+    """Returns the response for ``GET /nodes/{node}/status``.
+
+    The CPU usage and the uptime come from ``record``. Memory, swap and disk usage are measured now.
+    """
     memory, swap, root, uname = psutil.virtual_memory(), psutil.swap_memory(), os.statvfs("/"), os.uname()
     size, free, available = (n * root.f_frsize for n in (root.f_blocks, root.f_bfree, root.f_bavail))
     threads = psutil.cpu_count() or 1
@@ -109,9 +115,10 @@ def _waiting_and_total(times: psutil._ntuples.scputimes) -> tuple[float, float]:
 
 
 def _busy_and_total(times: psutil._ntuples.scputimes) -> tuple[float, float]:
-    """Returns the busy and total seconds of all cores.
+    """Returns the busy seconds and the total seconds, each summed over all cores.
 
-    The time of guests is part of the user time. Time spent waiting for I/O counts as idle.
+    The CPU time of guests is not added, because the user time already includes it. Time spent waiting for I/O
+    counts as idle.
     """
     total = times.user + times.nice + times.system + times.idle + times.iowait + times.irq + times.softirq
     total += times.steal
@@ -136,7 +143,7 @@ def _cpu_model() -> str:
 
 
 def _ksm_bytes() -> int:
-    """Returns the memory that kernel same-page merging saves, or 0 if the kernel does not support it."""
+    """Returns how many bytes kernel same-page merging (KSM) saves, or 0 if the kernel has no KSM."""
     try:
         return int(Path("/sys/kernel/mm/ksm/pages_sharing").read_text()) * os.sysconf("SC_PAGE_SIZE")
     except (OSError, ValueError):
@@ -146,7 +153,7 @@ def _ksm_bytes() -> int:
 def _boot() -> dict[str, object]:
     """Returns the node's boot mode (EFI or legacy BIOS), and whether Secure Boot is on.
 
-    The last byte of the ``SecureBoot`` EFI variable holds that flag.
+    Secure Boot is on if the last byte of the EFI variable ``SecureBoot`` is 1.
     """
     if not _EFI.exists():
         return {"mode": "legacy-bios"}

@@ -1,6 +1,7 @@
-"""This node's USB and PCI devices, from sysfs (Documentation/ABI/testing/sysfs-bus-usb, sysfs-bus-pci).
+"""Lists this node's USB and PCI devices from sysfs.
 
-Reading sysfs only touches the kernel's memory. A device that is removed during the scan is left out.
+Reading sysfs only touches the kernel's memory. A device that is removed during the scan is left out. The
+kernel describes these files in Documentation/ABI/testing/sysfs-bus-usb and sysfs-bus-pci.
 """
 
 from __future__ import annotations
@@ -23,7 +24,8 @@ _PCI = re.compile(r"[0-9a-f]{4,}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-7]")
 def usb_devices(sysfs: Path = SYSFS) -> list[Row]:
     """Returns a row for each USB device, including hubs, sorted by bus and port.
 
-    ``busnum`` and ``usbpath`` are the two parts of a guest's ``host=BUS-PORT``.
+    To pass a device to a guest with ``host=BUS-PORT``, use the row's ``busnum`` as BUS and its ``usbpath`` as
+    PORT.
     """
     rows = []
     for folder in _folders(sysfs / "bus/usb/devices"):
@@ -58,8 +60,8 @@ def pci_devices(
 ) -> list[Row]:
     """Returns a row for each PCI device, sorted by address.
 
-    Devices whose class codes begin with one of ``hidden`` are left out (``06``: bridges). With ``verbose``,
-    the rows have vendors and names, not only addresses.
+    ``hidden`` lists prefixes of the class codes to leave out, such as ``06`` for bridges. With ``verbose``,
+    each row includes the vendor and the device name. Otherwise it has only the address.
     """
     known = next((_names(file) for file in names if file.is_file()), {}) if verbose else {}
     rows = []
@@ -106,7 +108,7 @@ def _names(file: Path) -> dict[str, str]:
     vendor = ""
     for line in file.read_text(encoding="utf-8", errors="replace").splitlines():
         if line.startswith("C "):
-            break  # the rest of the file has classes
+            break  # the rest of the file lists device classes
         if match := re.match(r"(\t?)([0-9a-f]{4})  (.+)", line):
             vendor = vendor if match[1] else match[2]
             found[vendor + match[2] if match[1] else vendor] = match[3]

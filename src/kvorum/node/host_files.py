@@ -1,8 +1,8 @@
-"""The small system files that the API shows and changes.
+"""Reads and writes the small system files that the API manages.
 
-These are resolv.conf, hosts, the time zone and /etc/network/interfaces. A file is replaced as a whole. A
-symbolic link, such as one into /run, is not replaced, because another program manages that file; the error
-names the link's target.
+These are resolv.conf, hosts, the time zone and /etc/network/interfaces. A file is always replaced as a whole.
+If the file is a symbolic link, for example into /run, another program manages it. Writing it then fails with
+an error that names the link's target.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class Zone:
     info: datetime.tzinfo
 
     def offset_s(self, now: float) -> int:
-        """Returns the seconds by which the wall clock is ahead of UTC at a Unix time."""
+        """Returns how many seconds this zone is ahead of UTC at the Unix time ``now``."""
         offset = datetime.datetime.fromtimestamp(now, self.info).utcoffset()
         return int(offset.total_seconds()) if offset else 0
 
@@ -56,7 +56,10 @@ class HostFiles:
     # Name servers
 
     def dns(self) -> dict[str, str]:
-        """Returns ``search`` and ``dns1`` to ``dns3`` from resolv.conf (resolv.conf(5))."""
+        """Returns the search domain (``search``) and the name servers (``dns1`` to ``dns3``).
+
+        They are read from /etc/resolv.conf (resolv.conf(5)).
+        """
         found: dict[str, str] = {}
         servers = 0
         for line in lines(self.read("resolv.conf")):
@@ -69,9 +72,9 @@ class HostFiles:
         return found
 
     def set_dns(self, search: str, servers: Sequence[str]) -> None:
-        """Set the search domain and the name servers that ``dns`` returns. Other lines are preserved.
+        """Set the search domain and the first three name servers in resolv.conf. Other lines are preserved.
 
-        Raises ``KvorumError``.
+        Raises ``KvorumError`` if the file can't be read or written.
         """
         self.write("resolv.conf", _with_dns(self.read("resolv.conf"), search, servers))
 
@@ -168,7 +171,7 @@ class HostFiles:
             try:
                 beside.replace(file)
             except OSError as error:
-                if error.errno != errno.EBUSY:  # a mount point, as in containers
+                if error.errno != errno.EBUSY:  # EBUSY: the file is a mount point, as in containers
                     raise
                 file.write_bytes(data)
                 beside.unlink()
@@ -190,7 +193,7 @@ class HostFiles:
 
 
 def digest(text: str) -> str:
-    """Returns the API's ``digest`` of a text: its SHA-1 in hex. It detects concurrent changes."""
+    """Returns the SHA-1 of a text in hex. The API uses this ``digest`` to detect concurrent changes."""
     return hashlib.sha1(text.encode("utf-8", "surrogateescape"), usedforsecurity=False).hexdigest()
 
 

@@ -1,4 +1,4 @@
-"""Lists the installed Debian packages that matter for guests and the cluster, from dpkg's own list."""
+"""Lists the installed Debian packages that matter for guests and the cluster, from dpkg's status file."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ PACKAGES = ("kvorum", "corosync", "corosync-qdevice", "qemu-system-x86", "system
 
 
 def rows(status: Path = DPKG) -> list[dict[str, object]]:
-    """Returns a row for each of ``PACKAGES`` that is installed, in that order. Blocks. Raises ``OSError``."""
+    """Returns a row for each installed package in ``PACKAGES``, in the order of that list.
+
+    This call blocks. Raises ``OSError`` if dpkg's status file can't be read.
+    """
     found: dict[str, dict[str, object]] = {}
     for block in status.read_text(encoding="utf-8", errors="replace").split("\n\n"):
         fields = dict(line.partition(": ")[::2] for line in block.split("\n") if ": " in line)

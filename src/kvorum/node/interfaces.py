@@ -1,7 +1,7 @@
 """Parses, edits and renders /etc/network/interfaces without losing a line (interfaces(5)).
 
-Every line belongs to a ``Block``. An edit changes only the lines of the edited interface. A comment directly
-above a stanza belongs to the stanza, and so does one that follows its options without a blank line.
+Every line belongs to a ``Block``. An edit changes only the lines of the edited interface. A comment belongs
+to a stanza if it is directly above the stanza or directly below its options, with no blank line in between.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _START = re.compile(rf"(?P<word>{'|'.join(_KEYWORDS)}|allow-\S+)(?:\s+(?P<rest>.
 _OPTION = re.compile(r"(?P<key>[A-Za-z][\w.-]*)(?:\s+(?P<value>.*))?", re.DOTALL)
 _INDENT = "\t"
 _OLD_NAMES = {"slaves": "bond-slaves"}
-"""Maps option names from before ifupdown2 and ifenslave 2 to their current names."""
+"""Maps old option names to their current names. The old names predate ifupdown2 and ifenslave 2."""
 _OFTEN = frozenset({"address", "netmask"})
 """Options that a stanza may repeat, once for each address. An edit changes only the first occurrence."""
 
@@ -44,7 +44,7 @@ class Block:
     above: tuple[str, ...] = ()
     """The comment directly above the stanza."""
     below: tuple[str, ...] = ()
-    """The blank lines and separate comments before the next stanza."""
+    """The blank lines and free-standing comments between this stanza and the next one."""
 
     @property
     def iface(self) -> str:
@@ -53,7 +53,10 @@ class Block:
 
     @property
     def family(self) -> str:
-        """The family of an ``iface`` stanza: ``inet`` (also if omitted, as ifupdown2 allows) or ``inet6``."""
+        """The address family of an ``iface`` stanza: ``inet`` or ``inet6``.
+
+        ifupdown2 allows a stanza to omit the family, which then defaults to ``inet``.
+        """
         return self.words[1] if len(self.words) > 1 else "inet"
 
     @property
@@ -166,11 +169,11 @@ class Interfaces:
         delete: Iterable[str] = (),
         comments: str | None = None,
     ) -> Interfaces:
-        """Create or change an interface's stanza for one family.
+        """Create or change an interface's stanza for one address family.
 
-        An existing option is changed in place, whichever spelling it has (``bridge-ports`` or
-        ``bridge_ports``) and whichever stanza of the family it is in. New options are added to the first
-        stanza. ``comments`` replaces the comments if it is given.
+        An interface may have several stanzas of the same family. An existing option is changed in the stanza
+        that contains it, and new options are added to the first stanza. Option names match in either spelling
+        (``bridge-ports`` or ``bridge_ports``). If ``comments`` is given, it replaces the existing comments.
         """
         stanzas = [block for block in self.stanzas(name) if block.family == family]
         if not stanzas:
@@ -196,7 +199,10 @@ class Interfaces:
     def _with_new(
         self, name: str, family: str, method: str, settings: Mapping[str, str], comments: str | None
     ) -> Interfaces:
-        """Add a stanza after the interface's last one, or at the end, with a blank line before it."""
+        """Add a new stanza, preceded by a blank line.
+
+        It goes after the interface's last stanza, or at the end of the file if the interface has none.
+        """
         end = self._end()
         blocks = list(self.blocks)
         places = [number for number, block in enumerate(blocks, 1) if block.iface == name]
@@ -267,10 +273,10 @@ def key_of(option: str) -> str:
 
 
 def _block(word: str, words: tuple[str, ...], above: list[str], found: list[str]) -> Block:
-    """Returns a block with these lines.
+    """Returns a ``Block`` made from the lines in ``found``.
 
-    The block ends with its last option, or with a comment directly after that option. The remaining lines
-    become ``below``.
+    The block's ``lines`` run up to the last option, and include any comment directly after that option. The
+    remaining lines go into ``below``.
     """
     last = max((n for n, line in enumerate(found, 1) if stripped(line) and not _is_comment(line)), default=0)
     if word:
@@ -300,7 +306,7 @@ def _continued(line: str) -> bool:
 
 
 def _logical(found: Iterable[str]) -> Iterable[str]:
-    """Yields the lines with their continuations joined."""
+    """Yields logical lines. A line that ends with a backslash is joined with the next one."""
     pending = ""
     for line in found:
         if _continued(line):
@@ -319,9 +325,9 @@ def _changed(
     gone: Iterable[str],
     comments: str | None,
 ) -> Block:
-    """Returns a stanza with the options in ``wanted`` set, and those in ``gone`` removed.
+    """Returns a copy of a stanza with the options in ``wanted`` set, and those in ``gone`` removed.
 
-    ``wanted`` maps each normalized option name to the name's spelling and the value.
+    ``wanted`` maps each normalized option name to a pair: the name as it should be written, and the value.
     """
     end = ending(block.lines[0])
     left, drop, done = dict(wanted), set(gone) - wanted.keys(), set[str]()

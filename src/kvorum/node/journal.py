@@ -20,18 +20,21 @@ if TYPE_CHECKING:
     from systemd.journal import Reader  # type: ignore[import-untyped]  # it ships no types
 
 MOST_LINES = 5000
-"""The maximum number of lines for one call. Clients ask again for more."""
+"""The maximum number of lines that one call returns. A client needs further calls to get more."""
 DEADLINE_S = 5.0
 COUNT_S = 1.0
-"""The time limit for counting the lines after a page. If time runs out, ``total`` is the count so far."""
+"""The seconds that ``page`` may spend counting the remaining lines of the journal.
+
+If time runs out, ``page`` reports the lines counted so far as the total.
+"""
 
 
 async def page(
     start: int, limit: int, *, since: float | None, until: float | None, service: str | None
 ) -> tuple[list[str], int]:
-    """Returns ``limit`` lines from line ``start`` on, and the total number of lines.
+    """Returns up to ``limit`` journal lines, beginning at line ``start``, and the total number of lines.
 
-    ``since`` and ``until`` are in Unix seconds.
+    ``since`` and ``until`` are Unix times.
     """
     return await asyncio.to_thread(_page, start, limit or MOST_LINES, since, until, service)
 
@@ -44,9 +47,10 @@ async def span(
     after: str | None = None,
     before: str | None = None,
 ) -> list[str]:
-    """Returns the lines between two times or cursors, or the ``last`` lines.
+    """Returns the journal lines between two times or two cursors.
 
-    The list begins with the cursor of the first entry and ends with the cursor of the last one.
+    If ``last`` is given, only that many lines from the end are returned. The list has two extra items: it
+    begins with the cursor of the first entry, and ends with the cursor of the last entry.
     """
     return await asyncio.to_thread(_span, since, until, last, after, before)
 
@@ -111,9 +115,10 @@ def _span(
 
 
 def _seek_last(reader: Reader, until: float | None, before: str | None, count: int) -> Mapping[str, object]:
-    """Move the reader back by ``count`` entries from the end of the range, and return that entry.
+    """Move the reader to the first of the last ``count`` entries, and return that entry.
 
-    The result is empty if the journal is empty.
+    The entries are counted back from the cursor ``before``, from the time ``until``, or else from the end of
+    the journal. The result is empty if the journal is empty.
     """
     if before is not None:
         reader.seek_cursor(before)

@@ -1,6 +1,6 @@
-"""Metrics of a node for Prometheus: the node itself, its guests and storages, and its view of the quorum.
+"""Exports Prometheus metrics about this node, its guests, its storages and its view of the quorum.
 
-Each node exports only its own guests, storages and load, so scraping all nodes yields each of them once.
+Each node exports only its own guests, storages and load, so scraping all nodes produces no duplicates.
 """
 
 from __future__ import annotations

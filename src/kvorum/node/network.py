@@ -1,7 +1,7 @@
-"""This node's bridges and network interfaces, from the kernel, for ``/nodes/{node}/network``.
+"""Reads this node's bridges and other network interfaces from the kernel, for ``/nodes/{node}/network``.
 
-They are read with netlink (rtnetlink(7)) and never changed. ``rows`` is pure and leaves out the taps of
-guests.
+This module uses netlink (rtnetlink(7)) and never changes an interface. The function ``rows`` is pure, and
+leaves out the guests' tap devices.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class Link:
     index: int
     name: str
     kind: str = ""
-    """The kernel's type: bridge, bond, vlan, tun, veth, …; empty for hardware."""
+    """The kernel's link type, such as bridge, bond, vlan, tun or veth. Empty for a physical device."""
     up: bool = True
     loopback: bool = False
     mtu: int = 1500

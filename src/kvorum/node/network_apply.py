@@ -1,11 +1,11 @@
 """Applies a pending /etc/network/interfaces with ifreload(8), and rolls back if the node is cut off.
 
-The old file is saved beside the new one before anything is changed. Removing this copy makes the new
-configuration final. Any interruption before that (a failure, a stopped task, the end of the daemon, a power
-failure) restores the old file, and the change remains pending.
+Before anything is changed, the old file is backed up as /etc/network/interfaces.before. The new configuration
+becomes final when this backup is removed. If the change is interrupted earlier, the old file is restored and
+the change remains pending. This covers errors, a stopped task, the daemon's exit and a power failure.
 
-After a crash, the daemon restores the old file once, when it starts again. This module does not use
-``core.recovery``, which would retry every minute and overwrite an administrator's manual repairs.
+After a crash, the daemon makes one attempt to restore the old file when it starts again. This module does not
+use ``core.recovery``, which would retry every minute and overwrite an administrator's manual repairs.
 """
 
 from __future__ import annotations
@@ -30,10 +30,13 @@ DEADLINE_S = 120.0
 LOOK_EACH_S = 1.0
 CURRENT, PENDING = "network/interfaces", "network/interfaces.new"
 BEFORE = "network/interfaces.before"
-"""The backup of the old file. It exists until the node has proved reachable with the new one."""
+"""The backup of the old interfaces file. It is kept until the change is final or has been rolled back."""
 IFRELOAD = "ifreload"
 LOCKS = Path("/run/network")
-"""The folder of ifupdown2's lock. networking.service creates it, but may not have run yet."""
+"""The directory of ifupdown2's lock file.
+
+It is normally created by networking.service, but that service may not have run yet.
+"""
 _ERROR = re.compile(r"error: (?P<name>[^\s:]+(?::\d+)?): ?(?P<why>.*)")
 LOCKED_TRIES = 60
 _LOCKED = 89
@@ -52,7 +55,10 @@ class NetworkChange:
         self._heard: asyncio.Event | None = None
 
     def hear(self) -> bool:
-        """Record that a request arrived over the network. Returns whether a change was waiting for one."""
+        """Record that the client has reached this node, which confirms the change that is being applied.
+
+        Returns whether a change was waiting for confirmation.
+        """
         if self._heard is None:
             return False
         self._heard.set()
@@ -63,10 +69,12 @@ class NetworkChange:
     ) -> None:
         """Write ``wanted`` to /etc/network/interfaces and apply it. Roll back if the node is cut off.
 
-        ``remote`` means that the call came over the network, so another request must arrive over the network
-        to confirm the change (see ``hear``). If ``wanted`` is ``None``, the current file is reloaded. Without
-        ifupdown2, the file takes effect at the next boot, and the task gets a warning. After a rollback, this
-        raises ``KvorumError``.
+        If ``wanted`` is ``None``, the current file is reloaded. ``remote`` means that the change was
+        requested over the network. In that case, the client must confirm the change with another request (see
+        ``hear``).
+
+        If ifupdown2 is not installed, the file only takes effect at the next boot, and the task logs a
+        warning. Raises ``KvorumError`` after a rollback.
         """
         if self._busy.locked():
             raise Conflict("another change of the network is being applied; wait until that task has ended")
@@ -97,7 +105,7 @@ class NetworkChange:
             await durable.in_thread(self._keep, wanted)
 
     async def recover(self) -> None:
-        """Restore the old file after the daemon was interrupted during a change, and reload it."""
+        """Restore and reload the old interfaces file, if the daemon was interrupted during a change."""
         async with self._busy:
             if not await asyncio.to_thread((self._files.etc / BEFORE).exists):
                 await durable.in_thread(self._forget_applied)
@@ -135,10 +143,10 @@ class NetworkChange:
     async def _take_back(
         self, old: str, command: str | None, log: TaskLog, failure: KvorumError | None
     ) -> None:
-        """Restore the old file, and log the reason.
+        """Restore the old interfaces file, and log the reason.
 
-        Raises ``KvorumError`` if ``failure`` is given or the restore fails. ``failure`` is ``None`` if the
-        change was interrupted.
+        ``failure`` is the error that caused the rollback, or ``None`` if the change was interrupted. Raises
+        ``KvorumError`` if there was a failure, or if the restore itself fails.
         """
         why = "the change was interrupted" if failure is None else str(failure)
         log.line(f"{why}; restoring the old configuration")
@@ -163,7 +171,10 @@ class NetworkChange:
         await durable.in_thread(self._files.remove, BEFORE)
 
     def _keep(self, wanted: str | None) -> None:
-        """Make the new file final by removing the backup. Edits made during the change remain pending."""
+        """Make the new interfaces file final by removing the backup.
+
+        If someone made further edits while the change was being applied, those edits remain pending.
+        """
         self._files.remove(BEFORE)
         if wanted is not None:
             self._forget_applied()
@@ -175,7 +186,7 @@ class NetworkChange:
 
 
 async def _pause(heard: asyncio.Event) -> None:
-    """Wait until the next check, or until the caller's first request arrives."""
+    """Wait until the next reachability check is due. The client's first confirmation ends the wait early."""
     if heard.is_set():
         await asyncio.sleep(LOOK_EACH_S)
         return
@@ -191,11 +202,13 @@ def _find(command: str) -> str | None:
 
 
 async def _run(command: str, log: TaskLog, names: Collection[str] = ()) -> None:
-    """Make ifupdown2 apply the file. If another instance is running, as at boot, wait for it.
+    """Run ifreload to apply the interfaces file.
 
-    Raises ``KvorumError`` if one of ``names`` could not be set up. The exit status alone is not enough:
-    ifupdown2 also reports failure for unrelated problems, even if all interfaces are fine (Debian 13 has no
-    /etc/iproute2/rt_tables.d). Such a failure is only logged as a warning.
+    If another instance of ifupdown2 is running, for example at boot, this retries for about a minute.
+
+    Raises ``KvorumError`` if ifreload fails and reports an error for one of the interfaces in ``names``. Any
+    other failing exit status is only logged as a warning, because ifupdown2 can fail even though all
+    interfaces are fine. For example, it fails on Debian 13 because /etc/iproute2/rt_tables.d is missing.
     """
     await asyncio.to_thread(_make_room_for_lock)
     for _ in range(LOCKED_TRIES):
@@ -243,7 +256,10 @@ async def _once(command: str, log: TaskLog) -> tuple[int | None, list[str]]:
 
 
 class _DaemonLog:
-    """A task log for the recovery after a restart, when no task exists. It writes to the daemon's log."""
+    """A stand-in for a task log that writes to the daemon's log.
+
+    The recovery at the daemon's start needs it, because the recovery does not run as a task.
+    """
 
     def line(self, text: str) -> None:
         _log.info("ifreload: %s", text)

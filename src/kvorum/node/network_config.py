@@ -1,4 +1,4 @@
-"""Converts between the API's parameters of an interface and its stanzas in /etc/network/interfaces. Pure."""
+"""Converts an interface's API parameters to stanzas of /etc/network/interfaces, and back. Pure."""
 
 from __future__ import annotations
 
@@ -43,9 +43,10 @@ _OVS = frozenset({"OVSBridge", "OVSBond", "OVSPort", "OVSIntPort"})
 
 
 def change(old: Interfaces, name: str, given: Mapping[str, object], delete: Iterable[str] = ()) -> Interfaces:
-    """Returns the file with an interface created or changed according to the API's parameters.
+    """Returns a copy of ``old`` in which the interface ``name`` is created or changed.
 
-    Raises ``ParameterError`` if the parameters contradict each other or conflict with another interface.
+    ``given`` holds the API parameters to set, and ``delete`` names those to remove. Raises ``ParameterError``
+    if the parameters contradict each other or conflict with another interface.
     """
     gone = set(delete)
     if both := sorted(gone & given.keys()):
@@ -110,7 +111,10 @@ def _change_family(
 
 
 def _addresses(stanzas: Iterable[Block]) -> list[str]:
-    """Returns the addresses of one family in order, each with the length of its prefix if the file has it."""
+    """Returns the addresses in these stanzas, in order, as ``ADDRESS/LENGTH``.
+
+    A separate ``netmask`` option is merged into the address before it.
+    """
     found: list[list[str]] = []
     for block in stanzas:
         for key, value in block.options:
@@ -130,7 +134,10 @@ def _interface(text: str) -> str:
 
 
 def _address(given: Mapping[str, object], suffix: str, version: int) -> str:
-    """Returns ``ADDRESS/LENGTH`` from cidr, or from address and netmask, or "" if none is given."""
+    """Returns the address in the API's parameters as ``ADDRESS/LENGTH``, or "" if there is none.
+
+    The caller may give either ``cidr``, or ``address`` together with ``netmask``.
+    """
     cidr, address, mask = (given.get(f"{key}{suffix}") for key in ("cidr", "address", "netmask"))
     if cidr is None and address is None:
         if mask is not None:
@@ -152,7 +159,10 @@ def _address(given: Mapping[str, object], suffix: str, version: int) -> str:
 
 
 def _check_others(file: Interfaces, name: str) -> None:
-    """Refuse an address or a default gateway that another interface already has."""
+    """Refuse an interface's address if another interface already has it.
+
+    Also refuse a second default gateway for the same address family.
+    """
     mine = {(f, key, v.split("/")[0]) for f, key, v in _settings(file, name) if key == "address"}
     gateways = {f for f, key, _ in _settings(file, name) if key == "gateway"}
     for other in file.names():
@@ -253,7 +263,10 @@ def _type(name: str, row: Row) -> str:
 
 
 def merged(configured: Mapping[str, Row], present: Iterable[Row]) -> list[Row]:
-    """Returns a row for each configured or existing interface: its configuration and its kernel state."""
+    """Returns one row per interface, which combines its configuration with its state in the kernel.
+
+    An interface is listed even if it is only configured, or only exists in the kernel.
+    """
     kernel = {str(row["iface"]): row for row in present}
     rows = []
     for number, name in enumerate(sorted({*configured, *kernel}), 1):

@@ -1,4 +1,7 @@
-"""Checks what is reachable: it connects to the other nodes' API port and pings the default gateways."""
+"""Checks what this node can reach, by connecting to the other nodes and pinging the default gateways.
+
+The connections go to each node's API port.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ from kvorum.store import Store
 PORT = 8006
 ANSWER_S = 1.5
 _ECHO = {4: (8, 0), 6: (128, 129)}
-"""The types of ICMP's echo request and reply (RFC 792, RFC 4443)."""
+"""Maps each IP version to the ICMP types of echo request and echo reply (RFC 792, RFC 4443)."""
 
 
 async def look(store: Store, port: int = PORT) -> Reachability:
@@ -39,7 +42,10 @@ async def look(store: Store, port: int = PORT) -> Reachability:
 
 
 def gateways_of(links: Iterable[Link]) -> list[str]:
-    """Returns the default gateways without duplicates. Link-local ones include their interface."""
+    """Returns the default gateways without duplicates.
+
+    A link-local address includes the name of its interface, as in ``fe80::1%eth0``.
+    """
     return list(
         dict.fromkeys(
             f"{gateway}%{link.name}" if ipaddress.ip_address(gateway).is_link_local else gateway
@@ -74,7 +80,7 @@ async def _pings(address: str) -> bool:
             raw.setblocking(False)
             target = socket.getaddrinfo(address, None, family)[0][4]
             raw.connect(target)
-            raw.send(_echo(request, number))  # the empty buffer of a new socket accepts it at once
+            raw.send(_echo(request, number))  # can't block, since a new socket's send buffer is empty
             async with asyncio.timeout(ANSWER_S):
                 while True:
                     packet = await asyncio.get_running_loop().sock_recv(raw, 2048)

@@ -1,8 +1,11 @@
 """Decides from reachability checks whether to keep a new network configuration or roll it back. Pure.
 
-The nodes that answered before the change must answer again. If the node had quorum or could reach a default
-gateway, that must also be true again. If the change was requested over the network, another request must
-arrive over the network. Peers that did not answer before the change are ignored.
+The new configuration is kept if all of these checks pass:
+
+- Every node that answered before the change answers again.
+- The node has quorum, if it had quorum before.
+- A default gateway answers, if one answered before.
+- The client has sent another request, if it requested the change over the network.
 """
 
 from __future__ import annotations
@@ -13,9 +16,10 @@ from dataclasses import dataclass, replace
 CONFIRM_S = 60
 """The default time in seconds within which the node must be reachable again."""
 SETTLE_S = 5.0
-"""How long all checks must pass without interruption, in seconds. Applies only if other nodes answered.
+"""For how many seconds all checks must keep passing before the new configuration is kept.
 
-Corosync detects a dead node after three seconds, so this is enough to notice a broken link.
+This is enough to notice a broken link, because Corosync detects a dead node after three seconds. The wait is
+skipped if no other node answered before the change.
 """
 
 
@@ -50,19 +54,22 @@ class Trial:
     """Whether the change was requested over the network."""
     confirm_s: float = CONFIRM_S
     heard: bool = False
-    """Whether a request from the caller has arrived since the change was applied."""
+    """Whether the client has reached this node again after the change."""
     answered_since_s: float | None = None
-    """The time since which all checks pass, in seconds after the change. ``None`` while a check fails."""
+    """When the checks all began to pass, in seconds after the change. ``None`` while any check fails."""
     verdict: Verdict = Verdict.WAIT
     why: str = ""
     """The reason for the verdict, or what the test is waiting for."""
 
     def hear(self) -> Trial:
-        """Record that a request from the caller has arrived."""
+        """Record that the client has reached this node again after the change."""
         return replace(self, heard=True)
 
     def look(self, now: Reachability, after_s: float) -> Trial:
-        """Evaluate an observation, ``after_s`` seconds after the configuration was applied."""
+        """Returns the next state of the test, given what is reachable ``now``.
+
+        ``after_s`` is the number of seconds since the configuration was applied.
+        """
         lacking = self._lacking(now)
         since = None if lacking else after_s if self.answered_since_s is None else self.answered_since_s
         verdict, why = Verdict.WAIT, ", ".join(lacking)
@@ -90,7 +97,7 @@ class Trial:
         return lacking
 
     def _proof(self) -> str:
-        """Returns the log message that lists the evidence for the node being reachable."""
+        """Returns a log message that says why the node counts as reachable."""
         proofs = []
         if self.before.nodes:
             proofs.append(f"{', '.join(sorted(self.before.nodes))} answer")

@@ -1,8 +1,8 @@
 """Checks a node's network configuration before it is written, and refuses what can't work. Pure.
 
-These are the rules of the kernel (netdevice(7), VLAN ids of IEEE 802.1Q) and of ifupdown2's interfaces(5):
-they cover names, the ports of bridges and bonds, the parent devices of VLANs, and interfaces that are already
-in use.
+The checks cover interface names, bridge and bond ports, the parent devices of VLANs, and interfaces that are
+already in use. The rules come from the kernel (netdevice(7)), IEEE 802.1Q (VLAN ids) and ifupdown2
+(interfaces(5)).
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from kvorum.core.errors import ParameterError
 from kvorum.node.interfaces import Interfaces, key_of
 
 NAME_MAX = 15
-"""IFNAMSIZ without the final zero byte (linux/if.h)."""
+"""The maximum length of an interface name: IFNAMSIZ in linux/if.h, minus the final zero byte."""
 _VLAN_NAME = re.compile(r"(?P<raw>\S+)\.(?P<tag>\d{1,4})|vlan(?P<alone>\d{1,4})")
 _HASHED = frozenset({"balance-xor", "802.3ad", "balance-tlb"})
 _WITH_PRIMARY = frozenset({"active-backup", "balance-tlb", "balance-alb"})
@@ -74,7 +74,7 @@ def check_unused(file: Interfaces, name: str) -> None:
 
 
 def options_of(file: Interfaces, name: str) -> dict[str, str]:
-    """Returns the options of all stanzas of an interface, by their normalized names."""
+    """Returns an interface's options from all its stanzas, keyed by their normalized names."""
     return {key_of(key): value for block in file.stanzas(name) for key, value in block.options}
 
 
@@ -172,9 +172,10 @@ def _check_parts(
 
 
 def _check_addresses(file: Interfaces, name: str) -> None:
-    """Refuse a network or broadcast address as an interface's address, and an unusable gateway.
+    """Refuse an unusable address or gateway on an interface.
 
-    The gateway must differ from the interface's address, and be link-local or in the same network.
+    The address must not be the network address or the broadcast address of its subnet. The gateway must
+    differ from the interface's address. It must also be in the same subnet, or be link-local.
     """
     for block in file.stanzas(name):
         options = {key_of(key): value for key, value in block.options}

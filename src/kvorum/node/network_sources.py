@@ -16,7 +16,7 @@ from kvorum.node.interfaces import Interfaces
 FILES_MAX = 200
 DEPTH_MAX = 5
 _PLAIN_NAME = re.compile(r"[A-Za-z0-9_-]+")
-"""The names that ``source-directory`` accepts: interfaces(5)."""
+"""The file names that a ``source-directory`` line includes, according to interfaces(5)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,9 +28,9 @@ class Sourced:
 
 
 def sourced(files: HostFiles, main: Interfaces) -> list[Sourced]:
-    """Returns the included files below /etc in order, including nested ones. Reads the disk.
+    """Read the files that ``main`` includes, directly or through other files, and return them in order.
 
-    The limits are ``FILES_MAX`` files and ``DEPTH_MAX`` levels. Files outside /etc are left out.
+    At most ``FILES_MAX`` files and ``DEPTH_MAX`` levels of nesting are read. Files outside /etc are left out.
     """
     found: dict[str, Sourced] = {}
     _include(files, main, found, DEPTH_MAX)
@@ -68,9 +68,9 @@ def _include(files: HostFiles, file: Interfaces, found: dict[str, Sourced], dept
 
 
 def _matching(etc: Path, pattern: str, *, folder: bool) -> list[str]:
-    """Returns the files that match a pattern, relative to ``etc``.
+    """Returns the paths of the files that match a glob pattern. The paths are relative to ``etc``.
 
-    Relative patterns refer to /etc/network.
+    A relative pattern is looked up in /etc/network.
     """
     if pattern.startswith("/"):
         if not pattern.startswith("/etc/"):

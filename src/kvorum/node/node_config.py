@@ -1,4 +1,4 @@
-"""A node's own options (nodes/N/config): their checks, and their format in the API. Pure."""
+"""Validates a node's own options (nodes/NODE/config), and converts them for the API. Pure."""
 
 from __future__ import annotations
 

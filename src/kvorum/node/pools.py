@@ -25,10 +25,11 @@ def pool_rows(pools: Mapping[str, Pool], visible: Callable[[str], bool]) -> list
 def members(
     pool: Pool, guests: Iterable[Row], storages: Iterable[Row], node: str, kind: str | None = None
 ) -> list[Row]:
-    """Returns the rows of a pool's members: first its guests, then each of its storages once.
+    """Returns the rows of a pool's members: first its guests, then its storages.
 
     ``guests`` and ``storages`` are the rows that the caller may see. ``kind`` limits the result to ``qemu``
-    or ``storage``. For a storage on several nodes, the row from ``node`` is preferred.
+    or ``storage``. A storage is listed only once, even if several nodes have it. In that case, the row from
+    ``node`` is preferred.
     """
     rows: list[Row] = []
     if kind in (None, "qemu"):

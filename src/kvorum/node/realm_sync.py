@@ -1,4 +1,7 @@
-"""Runs the realm-sync jobs of jobs.cfg. The first node that records a run in /etc/pve performs it."""
+"""Runs the jobs in jobs.cfg that sync a realm's users and groups from LDAP or Active Directory.
+
+When a job is due, every node tries to record the run in /etc/pve. Only the node that succeeds starts the job.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ def scheduler(services: Services, store: Store) -> Scheduler:
 
 
 async def start_job(services: Services, store: Store, options: Mapping[str, str]) -> None:
-    """Start the sync of a job as a task of this node. Raises ``KvorumError`` if its realm can't be synced."""
+    """Start a job's sync as a task on this node. Raises ``KvorumError`` if the realm can't be synced."""
     ctx = Context(store, services, Identity("root@pam"), services.get(Authority))
     given = {name: options[name] for name in OPTIONS if name in options}
     work = await sync(ctx, Sync.model_validate(given))

@@ -1,4 +1,4 @@
-"""The record that a node publishes about itself."""
+"""Defines the status record that each node regularly publishes to the other nodes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,11 @@ INTERVAL_S = 4.0
 
 
 class NodeRecord(msgspec.Struct, frozen=True):
-    """A node's load at one moment. The units are bytes, seconds, and fractions of all cores."""
+    """A node's load at one moment.
+
+    Sizes are in bytes, and the uptime is in seconds. CPU usage is a fraction, where 1 means that all cores
+    are busy.
+    """
 
     cpu: float
     maxcpu: int
@@ -30,7 +34,10 @@ class NodeRecord(msgspec.Struct, frozen=True):
     wait: float = 0.0
     """The fraction of time for which cores were idle and waiting for disks."""
     features: tuple[str, ...] | None = None
-    """The node's features that were added after 0.1.0 (see ``core.features``). ``None`` if it runs 0.1.0."""
+    """The features that the node supports (see ``core.features``).
+
+    ``None`` if the node runs Kvorum 0.1.0, which publishes no features.
+    """
 
 
 def encode(record: NodeRecord) -> bytes:

@@ -1,4 +1,7 @@
-"""Creates the report for support requests from memory and small files, without running commands."""
+"""Creates a node's system report for support requests.
+
+The report is built from data in memory and from small files, without running any command.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +48,7 @@ async def gather(store: Store) -> str:
 
 
 def packages(status: Path = installed.DPKG) -> str:
-    """Returns the versions of the relevant Debian packages from dpkg's list."""
+    """Returns the versions of the relevant Debian packages, from dpkg's status file."""
     try:
         return "".join(f"{row['Package']} {row['Version']}\n" for row in installed.rows(status))
     except OSError as error:

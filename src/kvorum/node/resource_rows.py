@@ -1,9 +1,11 @@
 """Caches the rows of ``/cluster/resources`` as JSON between requests.
 
-Each row is cached together with its inputs: what its node has published, the path of the guest's file, its
-pool, and its HA state. Every request compares the inputs, so no invalidation is needed, and rows are never
-out of date. Permissions are checked separately for each request. Only the rows of the last request are
-cached, which takes about 1 MB for 2,000 guests.
+Rows are cached together with the inputs from which they were built. For a guest, the inputs are the data that
+its node has published, the path of its configuration file, its pool and its HA state. Every request compares
+the current inputs with the cached ones, so rows are never out of date and need no invalidation.
+
+Permissions are checked separately for each request. Only the latest version of each row is cached, which
+takes about 1 MB for 2,000 guests.
 """
 
 from __future__ import annotations
@@ -40,7 +42,7 @@ _Notes = Mapping[int, Note]
 
 
 class ResourceRows:
-    """Builds the JSON rows of nodes, guests and storages from the store, and caches them for one daemon."""
+    """Builds the JSON rows of nodes, guests and storages from the store. Each daemon has its own cache."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -71,14 +73,14 @@ class ResourceRows:
         return {name: row for name, (row, _) in self._node_rows().items()}
 
     def bare_nodes(self) -> Mapping[str, bytes]:
-        """Maps each node name to a JSON row without usage values, which every logged-in user may see."""
+        """Maps each node name to a JSON row without usage values. Every logged-in user may see these rows."""
         return {name: bare for name, (_, bare) in self._node_rows().items()}
 
     def _node_rows(self) -> Mapping[str, tuple[bytes, bytes]]:
         return self._nodes.of((self._store.membership, self._store.published(record.KEY)))
 
     def storages(self) -> Mapping[tuple[str, str], bytes]:
-        """Maps each pair of node and storage name to the storage's JSON row, in sorted order."""
+        """Maps each (node name, storage name) to the storage's JSON row, in sorted order."""
         told, file = self._store.published(STORAGES), self._store.read(STORAGE_CONFIG)
         return self._storages.of((self._store.membership, told, file))
 
@@ -118,10 +120,10 @@ class ResourceRows:
         return dict(sorted({**rows, **without}.items())) if without else rows
 
     def _spoken_of(self, node: str) -> Memo[tuple[bytes, _Notes], dict[int, tuple[str, bytes]]]:
-        """Returns the cache for the guests that ``node`` has published.
+        """Returns the cache for the rows of the guests on ``node``.
 
-        The cached value maps each VM id to the guest's name and JSON row. It is empty if the published data
-        is invalid.
+        The cached dict maps each VM id to the guest's name and JSON row. It is built from the records that
+        the node has published, and is empty if those are invalid.
         """
 
         def make(inputs: tuple[bytes, _Notes]) -> dict[int, tuple[str, bytes]]:
@@ -145,7 +147,7 @@ def _make_notes(inputs: tuple[Mapping[int, str], Mapping[int, str]]) -> dict[int
 
 
 def _decoded(data: bytes) -> list[GuestRecord]:
-    """Returns the guests that a node has published, or an empty list for invalid data."""
+    """Decode the guest records that a node has published. Returns an empty list for invalid data."""
     try:
         return decode_records(data)
     except ValueError:
@@ -175,7 +177,10 @@ def _make_storages(inputs: tuple[Membership, Published, File | None]) -> dict[tu
 
 
 def configured(file: File | None) -> tuple[StorageEntry, ...]:
-    """Returns the storages in storage.cfg, or none if it is invalid. The storage API reports the errors."""
+    """Returns the storages in storage.cfg, or an empty tuple if the file is invalid.
+
+    Errors in the file are ignored here, because the storage API reports them.
+    """
     try:
         return StorageConfig.parse(file.text).entries if file is not None else ()
     except StorageError:

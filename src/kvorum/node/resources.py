@@ -1,8 +1,11 @@
-"""Creates the rows of ``/nodes`` and ``/cluster/resources`` from the membership and published records.
+"""Builds the rows of ``/nodes`` and ``/cluster/resources`` from a ``Snapshot`` of the cluster. Pure.
 
-Pure: it converts a snapshot to rows, which ``resource_rows`` caches between requests. Resources stay listed
-when their node stops reporting. A guest or storage whose node has published nothing recently is ``unknown``,
-and a node that is not a member is ``offline``.
+The snapshot holds the membership and the records that the nodes have published. The module ``resource_rows``
+caches the rows between requests.
+
+Resources stay listed when their node stops reporting. If a node has published nothing recently, its guests
+and storages have the status ``unknown``. A node that is not currently a cluster member has the status
+``offline``.
 """
 
 from __future__ import annotations
@@ -26,10 +29,10 @@ NEXT_ID_END = 1_000_000
 
 
 class GuestRow(msgspec.Struct, frozen=True, kw_only=True, gc=False, rename={"trouble": "kvorum-trouble"}):
-    """A guest's row.
+    """A guest's row in ``/cluster/resources``.
 
-    If its node has published nothing, the row has only the first five fields, and ``name``, ``pool`` and
-    ``hastate`` where they are known.
+    If the guest's node has published no record for it, only ``id``, ``type``, ``vmid``, ``node`` and
+    ``status`` are always set. ``name``, ``pool`` and ``hastate`` are added if they are known.
     """
 
     id: str
@@ -134,9 +137,10 @@ def guest_row(record: GuestRecord, node: str, note: Note = NO_NOTE) -> GuestRow:
 
 
 def silent_guest_row(vmid: int, node: str, name: str | UnsetType = UNSET, note: Note = NO_NOTE) -> GuestRow:
-    """Returns the row, with status ``unknown``, of a guest for which its node has published no record.
+    """Returns the row of a guest whose node has published no record for it. The status is ``unknown``.
 
-    A guest that has just moved keeps its ``name`` from the old node until its new node publishes a record.
+    If the guest has just moved, ``name`` is the name that its old node published. That name is shown until
+    the new node publishes a record.
     """
     return GuestRow(id=f"qemu/{vmid}", vmid=vmid, node=node, name=name, pool=note.pool, hastate=note.hastate)
 
@@ -165,7 +169,7 @@ def storage_rows(snapshot: Snapshot) -> list[Row]:
 
 
 def next_id(taken: Iterable[int], lower: int = VMID_MIN, upper: int = NEXT_ID_END) -> int | None:
-    """Returns the lowest free VM id from ``lower`` to below ``upper``, or ``None`` if all are in use."""
+    """Returns the lowest free VM id in ``range(lower, upper)``, or ``None`` if all are in use."""
     used = set(taken)
     return next((vmid for vmid in range(lower, upper) if vmid not in used), None)
 

@@ -26,9 +26,9 @@ log = logging.getLogger(__name__)
 
 @asynccontextmanager
 async def running(services: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
-    """Register the package's services, and publish records while the context is open.
+    """Register the package's services, and run their background tasks while the context is open.
 
-    Saves the history at the end.
+    The history is saved to disk when the context ends.
     """
     sampler = Sampler()
     recorder = Recorder(store, sampler, Databases(paths.run / "rrd", paths.state / "rrd"))
@@ -58,7 +58,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
 
 
 async def _watch_files(services: Services, store: Store) -> None:
-    """Report errors in the cluster's files. Only one node writes them to the cluster log."""
+    """Log the errors in the cluster's files. Only one node also writes the errors to the cluster log."""
 
     def tell(sentence: str) -> None:
         if log := services.find(ClusterLog):
@@ -75,7 +75,10 @@ async def _recover_network(change: NetworkChange) -> None:
 
 
 async def _publish(sampler: Sampler, store: Store) -> None:
-    """Sample and publish at each interval. If the store is not available, skip the round."""
+    """Measure this node and publish its record every ``record.INTERVAL_S`` seconds.
+
+    If the store is not available, that record is dropped.
+    """
     while True:
         try:
             await store.publish(record.KEY, record.encode(sampler.sample()), record.TTL_S)
@@ -85,7 +88,10 @@ async def _publish(sampler: Sampler, store: Store) -> None:
 
 
 async def _keep_notes(store: Store) -> None:
-    """Keep saving each node's version in the store. This polls, since no event signals a version change."""
+    """Keep the store's copy of each node's Kvorum version up to date.
+
+    This has to poll, because no event signals a version change.
+    """
     while True:
         try:
             await keep_notes(store)

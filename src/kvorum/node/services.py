@@ -1,4 +1,4 @@
-"""Maps the API's services to systemd units, and sends requests for them to systemd."""
+"""Queries and controls the node's services through systemd, and maps their API names to units."""
 
 from __future__ import annotations
 
@@ -32,7 +32,10 @@ UNITS = {
 }
 """Maps the API's service names to Debian's units. The API lists only those that are installed."""
 ESSENTIAL = frozenset({"pve-cluster", "pvedaemon", "pveproxy"})
-"""The services that the API can't stop, because it needs them to start any service again."""
+"""The services that the API refuses to stop.
+
+The API depends on them, so it could not start them again.
+"""
 STATE_DEADLINE_S = 5.0
 
 

@@ -1,7 +1,7 @@
-"""Lists the packages of this node for which Debian's apt has a newer version.
+"""Lists the packages on this node for which apt has a newer version.
 
-apt needs seconds for the list, and much longer on a busy node. So the list is cached until one of apt's or
-dpkg's files changes.
+apt takes seconds to compute the list, and much longer on a busy node. So the list is cached until one of
+apt's or dpkg's files changes.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ DEADLINE_S = 60.0
 _INSTALL = re.compile(
     r"Inst (?P<name>\S+) \[(?P<old>[^]]+)\] \((?P<new>\S+) (?P<origin>.+) \[(?P<arch>\w+)\]\)"
 )
-"""A line of ``apt-get --simulate`` for an installed package."""
+"""Matches a line in which ``apt-get --simulate`` announces the upgrade of an installed package."""
 
 
 SOURCES = (
@@ -30,10 +30,10 @@ SOURCES = (
     Path("/var/lib/dpkg/status"),
     Path("/etc/apt"),
 )
-"""The files on which the list depends: available packages, installed packages, and apt's settings."""
+"""The paths that the list of updates depends on: available packages, installed packages, apt's settings."""
 
 State: TypeAlias = tuple[tuple[str, int, int], ...]
-"""The path, size and modification time of each file."""
+"""The path, size and modification time of each file in ``SOURCES``, used to detect changes."""
 
 
 class Updates:
@@ -45,7 +45,7 @@ class Updates:
         self._kept: tuple[State, list[Row]] | None = None
 
     async def rows(self) -> list[Row]:
-        """Returns a row for each update, by package name. Raises ``KvorumError`` if apt fails."""
+        """Returns a row for each update, sorted by package name. Raises ``KvorumError`` if apt fails."""
         async with self._lock:  # simultaneous requests share one run of apt
             state = await asyncio.to_thread(_state, self._sources)
             if self._kept is None or self._kept[0] != state:
@@ -57,14 +57,14 @@ def _state(sources: Sequence[Path]) -> State:
     """Returns the path, size and modification time of each file in ``sources``. This call blocks."""
     found = []
     for path in (each for source in sources for each in (source, *source.rglob("*"))):
-        with contextlib.suppress(OSError):  # it does not exist
+        with contextlib.suppress(OSError):  # skip paths that don't exist
             stat = path.stat()
             found.append((str(path), stat.st_size, stat.st_mtime_ns))
     return tuple(sorted(found))
 
 
 async def updates() -> list[Row]:
-    """Returns a row for each update, by package name. Raises ``KvorumError`` if apt fails."""
+    """Returns a row for each update, sorted by package name. Raises ``KvorumError`` if apt fails."""
     found = {
         match["name"]: match
         for line in (await _run(["apt-get", "--simulate", "dist-upgrade"])).splitlines()

@@ -7,7 +7,11 @@ from typing import NotRequired, TypedDict
 from kvorum import __version__
 
 API_VERSION = "9.2.11"
-"""The version of the established API that Kvorum is compatible with. Clients adapt to this number."""
+"""The API version that Kvorum reports to clients, which is not Kvorum's own version.
+
+It is the version of the established API that Kvorum is compatible with. Clients adapt their behaviour to this
+number.
+"""
 
 
 class Version(TypedDict):

@@ -1,4 +1,7 @@
-"""Wakes a node: sends a magic packet (6 bytes of ones, then the MAC address 16 times) by UDP broadcast."""
+"""Wakes a node with wake-on-LAN, by sending a magic packet as a UDP broadcast.
+
+The packet consists of six 0xFF bytes, followed by 16 copies of the MAC address.
+"""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Corosync's C libraries: what they declare, and how they are found and called."""
+"""Declares, loads and calls the functions of Corosync's C libraries."""

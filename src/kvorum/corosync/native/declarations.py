@@ -1,8 +1,8 @@
-"""The declarations of Corosync's libraries that we use.
+"""Holds the C declarations of the Corosync functions and types that Kvorum uses.
 
 They come from the headers of Corosync 3.1 (corotypes.h, cpg.h, quorum.h, votequorum.h, cmap.h, cfg.h).
 ``library.py`` names the matching library versions. After a change here, run
-``python -m kvorum.corosync.native.generate``; a test checks that the generated module is up to date.
+``python -m kvorum.corosync.native.generate``. A test checks that the generated module is up to date.
 """
 
 DECLARATIONS = """

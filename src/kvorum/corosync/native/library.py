@@ -22,8 +22,10 @@ _LIBRARIES = {
     "cmap": ("libcmap.so.4", "libcmap4"),
     "cfg": ("libcfg.so.7", "libcfg7"),
 }
-"""Maps each service to its library's file name (with the ABI version) and the Debian package that contains
-it."""
+"""Maps each service to the file name and the Debian package of its library.
+
+The file name includes the ABI version.
+"""
 
 __all__ = [
     "CS_ERR_INTERRUPT",
@@ -51,7 +53,7 @@ def library(service: str) -> Any:
 
 
 def call(service: str, function: str, *arguments: Any) -> None:
-    """Call a function. Raises ``CorosyncError`` unless it returns CS_OK."""
+    """Call a C function in a service's library. Raises ``CorosyncError`` unless the result is CS_OK."""
     code = getattr(library(service), function)(*arguments)
     if code != CS_OK:
         raise error_of(function, code)

@@ -1,4 +1,4 @@
-"""Historical values of this node, its guests and storages.
+"""Records the usage history of this node, its guests and its storages.
 
 The values are stored in round-robin databases (RRDs) in /run, which are regularly copied to disk.
 """

@@ -1,7 +1,7 @@
 """Manages the round-robin database files. All calls block, so use them only in the recorder's thread.
 
-Samples are written to the files in /run. Their copies below /var/lib survive a reboot. A database with
-outdated columns is recreated with the current columns, and keeps its values.
+Samples are written to files in /run. These files are copied to /var/lib, so that the history survives a
+reboot. A database with outdated columns is recreated with the current columns, and keeps its values.
 """
 
 from __future__ import annotations
@@ -20,14 +20,20 @@ from kvorum.core.errors import KvorumError
 from kvorum.node.history.schema import STEP_S, TIMEFRAMES, Schema
 
 _MOST_PICTURES = 100
-"""The maximum number of graphs to keep, because /run is in memory. The oldest are removed first."""
+"""The maximum number of graph images to keep. The oldest are removed first.
+
+The images are stored in /run, so they take up memory.
+"""
 _COLOURS = ("#0066cc", "#3e8635", "#f0ab00", "#c9190b", "#6753ac", "#009596")
 _MOST_SILENT_S = 30 * 86400
-"""Seconds after which the copy of an unused database is removed."""
+"""How long a database's copy on disk is kept after its last sample, in seconds."""
 
 
 class Databases:
-    """This node's databases. The working files are in the directory ``run``, their copies in ``kept``."""
+    """This node's round-robin databases.
+
+    ``run`` is the directory of the working files. ``kept`` is the directory of their copies on disk.
+    """
 
     def __init__(self, run: Path, kept: Path) -> None:
         self._run = run
@@ -51,7 +57,7 @@ class Databases:
     def save(self) -> None:
         """Copy every database to disk atomically. Raises ``OSError``, for example if the disk is full.
 
-        Copies of databases that are unused for a month are removed.
+        A copy is removed when its database has received no sample for 30 days.
         """
         for file in self._files(self._run):
             _copy(file, self._kept / file.relative_to(self._run))
@@ -60,7 +66,7 @@ class Databases:
                 saved.unlink(missing_ok=True)
 
     def update(self, schema: Schema, name: str, at: int, values: Mapping[str, float | int | None]) -> None:
-        """Add one sample at a Unix time.
+        """Add one sample to a database. ``at`` is the sample's Unix time.
 
         Columns missing from ``values`` are recorded as unknown. Samples older than the last one are ignored.
         """
@@ -93,7 +99,7 @@ class Databases:
         end = int(time.time()) // frame.resolution_s * frame.resolution_s
         try:
             last = int(rrdtool.last(str(file))) // frame.resolution_s * frame.resolution_s
-            # Don't start before the archive begins, or rrdtool would use a coarser archive.
+            # If the start were older than this timeframe's archive, rrdtool would use a coarser archive.
             start = max(end, last) - frame.resolution_s * frame.rows
             (first, _, step), names, values = rrdtool.fetch(
                 str(file), function, "-s", str(start), "-e", str(end), "-r", str(frame.resolution_s)
@@ -114,9 +120,10 @@ class Databases:
     def draw(
         self, schema: Schema, name: str, timeframe: str, function: str, columns: Sequence[str]
     ) -> Path | None:
-        """Draw columns of a timeframe to a PNG file on this node. Returns ``None`` if there is no history.
+        """Draw a graph of ``columns`` over a timeframe, and return the path of the PNG file.
 
-        Each object and timeframe has one file, which the next picture replaces.
+        There is one file for each database and timeframe, so the next graph overwrites it. Returns ``None``
+        if the database does not exist.
         """
         rrdtool = _binding()
         file = self.file(schema, name)
@@ -192,7 +199,7 @@ class Databases:
 
 
 def _binding() -> ModuleType:
-    """Returns the bindings of librrd. They are imported at the first use, since only pvedaemon needs them."""
+    """Returns the module ``rrdtool``. It is imported at its first use, since only pvedaemon needs it."""
     try:
         import rrdtool  # type: ignore[import-not-found]  # it ships no types
     except ImportError:

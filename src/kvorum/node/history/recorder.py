@@ -1,6 +1,7 @@
-"""Fills the databases with a sample every ten seconds, and copies them to disk every half hour.
+"""Adds a sample to the history databases every ten seconds, and copies them to disk every half hour.
 
-All database access runs in one dedicated thread, since librrd is not thread-safe and a full disk may block.
+All database access runs in one dedicated thread, because librrd is not thread-safe and because writing to a
+full disk may block.
 """
 
 from __future__ import annotations
@@ -27,9 +28,9 @@ log = logging.getLogger(__name__)
 
 INTERVAL_S = 10.0
 SHARE = 0.01
-"""The maximum share of one core that sampling may use.
+"""The maximum fraction of one core that sampling may use.
 
-If samples cost more, they are taken less often, but at least once per ``STEP_S``.
+If sampling needs more CPU time, samples are taken less often, but still at least every ``STEP_S`` seconds.
 """
 SAVE_S = 1800.0
 READ_DEADLINE_S = 5.0
@@ -67,7 +68,10 @@ class Recorder:
         self._thread.shutdown(wait=False)
 
     async def record(self) -> None:
-        """Take one sample of the node, its guests and its storages, and publish it to the other nodes."""
+        """Take one sample of the node, its guests and its storages.
+
+        The values are written to the databases and published to the other nodes.
+        """
         at = int(time.time())
         samples = self._samples()
         await self._in_thread(self._quietly, lambda: self._write(at, samples))
@@ -89,10 +93,10 @@ class Recorder:
     async def picture(
         self, schema: Schema, name: str, timeframe: str, function: str | None, columns: Sequence[str]
     ) -> Path:
-        """Returns the PNG file with these columns.
+        """Draw a graph of ``columns`` over a timeframe, and return the path of the PNG file.
 
-        Raises ``KvorumError`` if drawing fails or there is no history yet, and ``DeadlineExceeded`` if it
-        takes too long.
+        Raises ``KvorumError`` if drawing fails or there is no history yet. Raises ``DeadlineExceeded`` if
+        drawing takes too long.
         """
         drawn = await self._read(
             lambda: self._databases.draw(schema, name, timeframe, function or "AVERAGE", columns)
@@ -132,7 +136,7 @@ class Recorder:
         for schema, name, sample in samples:
             present.setdefault(schema.name, set()).add(name)
             self._databases.update(schema, name, at, sample)
-        # Remove the databases of guests and storages that have left this node, since they take memory.
+        # Free memory in /run by removing the databases of guests and storages that have left this node.
         for schema in (GUEST, STORAGE):
             if here := present.get(schema.name):
                 gone = set(self._databases.names(schema)) - here

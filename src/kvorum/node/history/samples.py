@@ -1,4 +1,7 @@
-"""Creates the samples for the databases from measured and published values. Pure except for /proc."""
+"""Builds the samples for the history databases from node, guest and storage records.
+
+Some of the node's values are read from /proc. Everything else is pure.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,10 @@ Sample = Mapping[str, float | int | None]
 
 _PRESSURE = Path("/proc/pressure")
 _REAL = ("eth", "en", "wl", "ib", "usb")
-"""The name prefixes of physical interfaces. Bridges and taps are left out, or traffic would count twice."""
+"""The name prefixes of physical network interfaces.
+
+Only these count towards the node's traffic. Including bridges and taps would count the same bytes twice.
+"""
 
 
 def node_sample(record: NodeRecord) -> Sample:

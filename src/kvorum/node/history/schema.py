@@ -1,4 +1,4 @@
-"""The schemas of the round-robin databases: columns, their types, and the length of each timeframe."""
+"""Defines the layout of the round-robin databases: columns, column types and timeframes."""
 
 from __future__ import annotations
 
@@ -12,7 +12,11 @@ HEARTBEAT_S = 120
 
 @dataclass(frozen=True, slots=True)
 class Timeframe:
-    """A period that the history covers: ``rows`` values, each spanning ``steps`` times ``STEP_S`` seconds."""
+    """A period that the history covers, such as an hour or a week.
+
+    It consists of ``rows`` values, and each value covers ``steps`` minutes (``STEP_S`` is 60 seconds). For
+    example, the timeframe ``day`` has 70 values of 30 minutes each.
+    """
 
     steps: int
     rows: int
@@ -38,8 +42,8 @@ CONSOLIDATIONS = ("AVERAGE", "MAX")
 class Schema:
     """The layout of one kind of database (node, guest or storage).
 
-    ``name`` is the name of the databases' folder. ``gauges`` are stored as measured, and ``counters`` are
-    stored as rates per second.
+    ``name`` is the folder that holds the databases of this kind. The columns in ``gauges`` are stored as
+    measured. The columns in ``counters`` are stored as rates per second.
     """
 
     name: str

@@ -1,4 +1,4 @@
-"""The API methods for historical values of nodes, guests and storages, as rows and as pictures."""
+"""The API methods that return the usage history of nodes, guests and storages, as data or as graphs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The API methods for nodes, guests and storages in the cluster, and for the next free VM id."""
+"""The API methods that list the cluster's nodes, guests and storages, and find the next free VM id."""
 
 from __future__ import annotations
 
@@ -79,7 +79,10 @@ async def cluster_nextid(ctx: Context, p: NextId) -> str:
 
 
 def own_snapshot(store: Store) -> Snapshot:
-    """Returns a snapshot with only this node's records. The records of other nodes are not decoded."""
+    """Returns a ``Snapshot`` of the cluster that contains only the records published by this node.
+
+    The records of other nodes are not even decoded.
+    """
     own = record.decode(store.published(record.KEY).get(store.node, b""))
     return Snapshot(
         store.membership,

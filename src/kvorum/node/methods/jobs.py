@@ -1,4 +1,4 @@
-"""The API method that shows when a schedule is due."""
+"""The API method that lists the next run times of a schedule."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""The API methods for a node's network: the configured and the current interfaces, and pending changes.
+"""The API methods that show and change a node's network interfaces.
 
-Changes are written to /etc/network/interfaces.new. They only affect the network when they are applied.
+A change is first written to /etc/network/interfaces.new, where it is pending. It only affects the network
+when ``reload`` applies it.
 """
 
 from __future__ import annotations
@@ -130,7 +131,7 @@ class Interface(InterfacePath):
     )
 
     def given(self) -> dict[str, object]:
-        """Returns the settings that were sent, with the API's names. Empty strings are left out."""
+        """Returns the settings that the caller sent, by their API names. Empty strings are left out."""
         values = self.model_dump(by_alias=True, exclude_none=True, exclude={"node", "iface", "delete"})
         for name in ("bridge_ports", "slaves", "ovs_bonds", "ovs_ports"):
             for port in values.get(name, ()):
@@ -241,10 +242,10 @@ async def revert(ctx: Context, p: NodePath) -> None:
 async def reload(ctx: Context, p: Apply) -> Work:
     """Reload network configuration: replace the current file with the pending one, and run ifreload.
 
-    If the node is not reachable again in time, the old file is restored. The node counts as reachable when
-    all peers that answered before the change answer again: the other nodes, a default gateway, and the caller
-    (if the call came over the network). The caller proves its connection by requesting the task's status or
-    log, or by calling `confirm`.
+    If the node does not become reachable in time, the old file is restored. The node counts as reachable when
+    the other nodes and a default gateway answer again, provided that they answered before the change. If the
+    call came over the network, the caller must also show that it can still reach the node. To do so, it
+    requests the task's status or log, or calls `confirm`.
     """
     files, change = ctx.service(HostFiles), ctx.service(NetworkChange)
     remote = _remote(ctx.identity)
@@ -279,12 +280,15 @@ async def confirm(ctx: Context, p: NodePath) -> None:
 
 
 def _remote(identity: Identity) -> bool:
-    """Returns whether a call came over the network. Commands on the node itself use pvedaemon's socket."""
+    """Returns whether a call came over the network, rather than through pvedaemon's local socket."""
     return identity.address not in ("", "local")
 
 
 def _texts(files: HostFiles) -> tuple[str, str | None]:
-    """Returns the texts of the current and the pending interfaces file (``None`` if nothing is pending)."""
+    """Returns the text of the current interfaces file and the text of the pending one.
+
+    The second item is ``None`` if no change is pending.
+    """
     pending = files.read(PENDING)
     return files.read(CURRENT), pending or None
 
@@ -299,7 +303,10 @@ async def _rows(files: HostFiles) -> list[Row]:
 
 
 async def _check(new: Interfaces, included: list[Sourced], p: Interface) -> None:
-    """Raise ``ParameterError`` if the interface conflicts with the file, its includes or existing devices."""
+    """Raise ``ParameterError`` if the interface ``p`` does not fit the rest of the node's network.
+
+    It is checked against the new interfaces file, the included files and the existing devices.
+    """
     refuse_sourced(included, p.iface)
     present = {str(row["iface"]) for row in await _kernel()}
     present.update(name for each in included for name in each.file.names())

@@ -1,4 +1,7 @@
-"""The API methods that read pools and their members. The package ``access`` has those that change pools."""
+"""The API methods that read pools and their members.
+
+The methods that change pools are in the package ``access``.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The API methods for jobs that sync realms with their directories."""
+"""The API methods for jobs that sync a realm's users and groups from LDAP or Active Directory."""
 
 from __future__ import annotations
 

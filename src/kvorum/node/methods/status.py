@@ -115,7 +115,7 @@ async def netstat(ctx: Context, p: NodePath) -> list[Row]:
     rows: list[Row] = []
     for name, counters in sorted(psutil.net_io_counters(pernic=True).items()):
         if match := _TAP.fullmatch(name):
-            # The node's output to a tap is the guest's input.
+            # Bytes that the node sends to a tap device are bytes that the guest receives.
             rows.append(
                 {
                     "vmid": match["vmid"],

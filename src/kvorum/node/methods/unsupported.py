@@ -1,7 +1,7 @@
-"""API methods for features that this product does not have (containers, Ceph, SDN, a firewall, …).
+"""API methods for features that Kvorum does not have (containers, Ceph, SDN, a firewall, …).
 
-They return empty answers, since existing clients call them on every run and must not fail. Each row of
-``_EMPTY`` declares one method with its path, permission and answer.
+Existing clients call these methods routinely and would fail on an error, so the methods return empty answers.
+Each row of ``_EMPTY`` declares one method with its path, permission and answer.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A node's shell for terminals in browsers and other clients."""
+"""Provides a shell on this node to terminals in browsers and other clients."""
 
 from kvorum.node.terminal.session import shell
 

@@ -18,13 +18,16 @@ _LOOK_AGAIN_S = 0.02
 
 
 class Pty:
-    """A program that runs on a pseudo terminal. Closing the terminal with ``close`` sends it SIGHUP."""
+    """A program that runs on a pseudo terminal. ``close`` hangs up, so the program receives SIGHUP."""
 
     def __init__(self, master: int, process: asyncio.subprocess.Process) -> None:
         self._master = master
         self._process = process
         self._closed_at: float | None = None
-        """The event loop time when the terminal was first found closed, or ``None`` while it is open."""
+        """When ``read`` first noticed that the program had closed its terminal, on the event loop's clock.
+
+        ``None`` while the terminal is open.
+        """
 
     @classmethod
     async def start(cls, command: Sequence[str], environment: dict[str, str]) -> Pty:
@@ -56,8 +59,8 @@ class Pty:
             except OSError as error:
                 if error.errno != errno.EIO:
                     raise
-                # The last program has closed the terminal. login(1) does this, too (vhangup(2)), and opens it
-                # again at once. There is no event for that.
+                # EIO means that no process has the terminal open. This need not be the end: login(1) hangs up
+                # the terminal (vhangup(2)) and reopens it at once. No event signals the reopening, so poll.
                 if not await self._lives_on():
                     return b""
 
@@ -96,7 +99,8 @@ class Pty:
     async def _lives_on(self) -> bool:
         """Sleep briefly, and return whether the program may still reopen its terminal.
 
-        That is the case if it still runs, and the terminal was closed less than ``REOPEN_WITHIN_S`` ago.
+        The result is true if the program is still running and closed its terminal less than
+        ``REOPEN_WITHIN_S`` seconds ago.
         """
         now = asyncio.get_running_loop().time()
         if self._closed_at is None:

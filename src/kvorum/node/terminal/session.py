@@ -14,9 +14,10 @@ from kvorum.tasks.consoles import said
 
 
 def command(user: str) -> list[str]:
-    """Returns the command for a terminal. Root is logged in directly (``login -f``); others get a prompt.
+    """Returns the command that starts a shell for ``user``.
 
-    If the daemon does not run as root, it can only start a shell for its own user.
+    Root is logged in directly (``login -f``), and other users get a login prompt. A daemon that does not run
+    as root can't use ``login``, so it starts a shell under its own account.
     """
     if os.geteuid() != 0:
         return ["/bin/sh", "-i"]
@@ -40,7 +41,7 @@ async def shell(socket: WebSocket, user: str) -> str:
             asyncio.create_task(_type(socket, pty), name=f"type {user}"),
         )
         for task in done:
-            task.result()  # raises the error that ended it
+            task.result()  # re-raises the task's exception, if it had one
     finally:
         await pty.close()
     return ""
