@@ -1,7 +1,7 @@
 """Runs a daemon's endless loops, and starts a loop again after an unexpected error.
 
-An asyncio task that fails ends silently. A full disk could then stop scheduled backups or replication until
-the daemon's next start.
+A plain asyncio task ends silently when it fails. Without these restarts, one error such as a full disk could
+stop scheduled backups or replication until the daemon's next start.
 """
 
 from __future__ import annotations
@@ -18,7 +18,10 @@ RESTART_S = 10.0
 
 
 def keep_running(name: str, loop: Callable[[], Awaitable[object]]) -> asyncio.Task[None]:
-    """Run ``loop`` in a new task until it returns or the task is cancelled. Errors are logged."""
+    """Run ``loop`` in a new task until it returns or the task is cancelled.
+
+    If ``loop`` raises an exception, log it, and start ``loop`` again after ``RESTART_S`` seconds.
+    """
 
     async def run() -> None:
         while True:

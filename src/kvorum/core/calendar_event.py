@@ -1,7 +1,7 @@
-"""Calendar events: the times of a job, such as ``*/15`` or ``mon..fri 8..17:0/30``.
+"""Parses job schedules (calendar events), such as ``*/15`` or ``mon..fri 8..17:0/30``.
 
 The format is that of systemd.time(7), ``[WEEKDAYS] [[YEARS-]MONTHS-DAYS] [HOURS:MINUTES[:SECONDS]]``. In
-addition, minutes may stand alone (``*/15``), and weekdays or a date alone mean midnight.
+addition, the minutes may stand alone (``*/15``). A schedule without a time, such as ``sat``, means midnight.
 
 This module is pure: it reads no clock and knows no time zone. The caller passes in the wall-clock time.
 """
@@ -15,7 +15,10 @@ from dataclasses import dataclass
 
 MAX_LENGTH = 128
 YEARS_AHEAD = 30
-"""The number of years that ``next_after`` searches. 29 February falls on every weekday within 28 years."""
+"""The number of years that ``next_after`` searches.
+
+This covers even a rare date such as a Monday on 29 February, which recurs every 28 years.
+"""
 
 _WEEKDAYS = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 _WORDS = {
@@ -73,7 +76,7 @@ class CalendarEvent:
 
     @classmethod
     def parse(cls, text: str) -> CalendarEvent:
-        """Parse a schedule. Raises ``ValueError`` with a sentence that names the wrong part."""
+        """Parse a schedule. Raises ``ValueError`` with a message that names the invalid part."""
         if not text.strip() or len(text) > MAX_LENGTH:
             raise ValueError(f"a schedule has 1 to {MAX_LENGTH} characters, such as '*/15' or 'sat 02:00'")
         parts = _WORDS.get(text.strip().lower(), text.strip().lower()).split()

@@ -1,7 +1,8 @@
 """Writes small files atomically and durably: a power failure leaves the old content or the new one.
 
-Syncing a file does not make its name durable (fsync(2)); syncing its directory does. If the directory were
-not synced, a record of an operation could be missing after a power failure, although the operation had begun.
+This module syncs both the file and its directory, because syncing a file does not make its directory entry
+durable (fsync(2)). Otherwise, a new file could vanish in a power failure. An operation that had already begun
+could then lose the file that records it.
 """
 
 from __future__ import annotations
@@ -23,8 +24,9 @@ behind, it is safe to remove."""
 async def in_thread(change: Callable[P, T], /, *arguments: P.args, **named: P.kwargs) -> T:
     """Run ``change`` in a thread. Unlike ``asyncio.to_thread``, this waits for the thread when cancelled.
 
-    A thread can't be cancelled. If the caller did not wait, the thread could write a file again that the
-    caller's clean-up has just removed. Use this only for local disks, because a network share can hang.
+    A thread can't be cancelled. If the caller did not wait, its clean-up could remove a file, and the thread
+    could then create that file again. Use this function only for local disks, because a network share can
+    hang.
     """
     changing = asyncio.ensure_future(asyncio.to_thread(change, *arguments, **named))
     try:
@@ -62,7 +64,7 @@ def remove(path: Path) -> None:
 
 
 def sync_folder(folder: Path) -> None:
-    """Make the names in a directory durable, if the directory exists."""
+    """Sync a directory's entries to disk. Does nothing if the directory does not exist."""
     try:
         descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     except FileNotFoundError:

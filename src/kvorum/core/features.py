@@ -9,9 +9,10 @@ it before the first use. ``kvorum.store.node_versions`` reads the nodes' feature
         # High availability needs Kvorum 0.2 on all nodes; n3 has 0.1.0.
 
 Each node publishes its version and features under the key ``RECORD``. A node of version 0.1.0 publishes no
-features, so it supports nothing in ``FEATURES``. For an offline node, the features that it published last
-count, because it may come back without an upgrade. The store keeps them in the node's version.json
-(``note_path``). A node that has never published anything has no features.
+features, so it supports nothing in ``FEATURES``. The same goes for a node that has never published anything.
+
+An offline node is judged by the features that it last published, because it may come back without an upgrade.
+The store keeps these features in the node's version.json (``note_path``).
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 
 RECORD = "node"
-"""The key under which a node publishes its record in the store."""
+"""The key under which a node publishes its status, version and features in the store."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,11 +79,11 @@ class NodeVersions:
     nodes: Sequence[NodeVersion] = field(default_factory=tuple)
 
     def all_have(self, feature: Feature) -> bool:
-        """Returns whether every node supports the feature, including those that are off."""
+        """Returns whether all nodes, including offline ones, support the feature."""
         return not self._without(feature)
 
     def wanting(self, feature: Feature) -> str:
-        """Returns a message that names the nodes to upgrade for the feature, or "" if all support it."""
+        """Returns a message that names the nodes that lack the feature, or "" if all nodes support it."""
         without = self._without(feature)
         if not without:
             return ""
@@ -97,7 +98,7 @@ class NodeVersions:
         return said
 
     def difference(self) -> str:
-        """Returns a message that names the nodes with an older version, or "" if all have the same."""
+        """Returns a message that names the nodes with an older version, or "" if all versions are equal."""
         known = [one for one in self.nodes if one.told.version]
         newest = max((one.told.version for one in known), key=_numbers, default="")
         older = [one for one in known if one.told.version != newest]

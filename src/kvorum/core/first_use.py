@@ -1,7 +1,7 @@
 """Loads the public names of a package from its modules when they are first used.
 
-This makes a command or daemon that needs few of the names start faster and use less memory. The package
-repeats the imports under ``if TYPE_CHECKING:``, for type checkers and editors.
+Most commands and daemons need only a few of these names, so they start faster and use less memory. For type
+checkers and editors, the package also imports all names under ``if TYPE_CHECKING:``.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from importlib import import_module
 
 
 def first_use(package: str, names: Mapping[str, str]) -> Callable[[str], object]:
-    """Returns a ``__getattr__`` function for a package that imports each public name on demand.
+    """Returns a package's ``__getattr__`` function, which imports each public name on demand.
 
     ``names`` maps each module to its public names, separated by spaces. An entry of the form ``alias=name``
     exports the module's ``name`` as ``alias``.

@@ -19,7 +19,7 @@ _NODE, _STORAGE = re.compile(NODE), re.compile(STORAGE)
 
 
 def node_name(text: str) -> str:
-    """Returns ``text`` if it is a valid node name (one DNS label, RFC 1123), else raise ``ValueError``."""
+    """Returns ``text`` if it is a valid node name (one DNS label, RFC 1123). Raises ``ValueError`` if not."""
     if not _NODE.fullmatch(text):
         raise ValueError(
             f"'{text}' is not a node name; use 1 to 63 letters, digits and hyphens, and no hyphen at the "
@@ -37,7 +37,7 @@ def vmid(value: int | str) -> int:
 
 
 def storage_name(text: str) -> str:
-    """Returns ``text`` if it is a valid storage name, else raise ``ValueError``."""
+    """Returns ``text`` if it is a valid storage name. Raises ``ValueError`` if not."""
     if not _STORAGE.fullmatch(text):
         raise ValueError(
             f"'{text}' is not a storage name; start with a letter, then use letters, digits, '-', '_', "
@@ -57,7 +57,8 @@ class VolumeId:
     def parse(cls, text: str) -> VolumeId:
         """Parse ``STORAGE:NAME``.
 
-        Raises ``ValueError`` if the name could refer to a file outside the storage.
+        Raises ``ValueError`` if the text is malformed, or if the name could refer to a file outside the
+        storage.
         """
         storage, colon, name = text.partition(":")
         if not colon or not name:
@@ -82,8 +83,8 @@ _UPID = re.compile(UPID)
 class Upid:
     """The id of a task. ``pid`` and ``pstart`` identify its process; ``starttime`` is in Unix seconds.
 
-    ``pstart`` is the start of the process in clock ticks since boot, shifted left by 16 bits, plus the number
-    of tasks that the process has started. So two tasks of one process never have the same id.
+    ``pstart`` is ``ticks << 16 | count``. ``ticks`` is the start time of the process, in clock ticks since
+    boot. ``count`` is a 16-bit counter of the process's tasks, which gives each of them a different id.
     """
 
     node: str

@@ -1,6 +1,6 @@
 """Records operations on disk before they change anything (an intent log). Each operation has a small file.
 
-After a crash or a power cut, the next daemon finds the records, and finishes or undoes the operations.
+After a crash or a power cut, the restarted daemon finds the records, and finishes or undoes the operations.
 Typical use, with ``Recovery`` for interrupted operations::
 
     copies = IntentLog(paths.state / "copies", Copy)  # Copy is a msgspec.Struct
@@ -49,7 +49,7 @@ class Intent(Generic[T]):
     def __init__(self, path: Path, kind: type[T]) -> None:
         self.path = path
         self.record: T | None = None
-        """The last record that was written, or is being written. ``None`` after its removal."""
+        """The latest record, even while it is still being written. ``None`` after ``remove``."""
         self._kind = kind
 
     def read(self) -> T | None:
@@ -131,7 +131,7 @@ class IntentLog(Generic[T]):
     def end(self, intent: Intent[T]) -> None:
         """Mark the operation as no longer running. If its record still exists, ``finish`` has to handle it.
 
-        A thread other than the event loop's may call this only while the intent has no record.
+        If the intent has a record, call this only from the event loop's thread.
         """
         self._under_way.pop(intent.path, None)
         if intent.record is not None:
@@ -149,22 +149,22 @@ class IntentLog(Generic[T]):
     @property
     def under_way(self) -> list[T]:
         """Returns the records of the operations that this daemon is running."""
-        held = list(self._under_way.values())  # threads may begin others meanwhile
+        held = list(self._under_way.values())  # a copy, because other threads may begin operations
         return [each.record for each in held if each.record is not None]
 
     def unfinished(self) -> list[tuple[Intent[T], T | str]]:
-        """Returns an (intent, record) pair for each recorded operation that this daemon is not running.
+        """Returns an (intent, record) pair for each operation that has a record but is no longer running.
 
         For an unreadable record, the error message takes the record's place. Blocks on the disk.
         """
         return read_all(self.directory, self._kind, self._under_way)
 
     async def finish(self, finish: Finish[T], tell: Tell | None = None) -> None:
-        """Finish or undo each unfinished operation with ``finish``, and remove its record.
+        """Complete or undo each unfinished operation: pass its record to ``finish``, then remove the record.
 
-        If ``finish`` raises ``KvorumError``, ``OSError`` or ``ValueError``, the record stays, and ``left`` is
-        set. ``tell`` is called with the error message. Without ``tell``, the message is logged once per
-        record.
+        If the callback ``finish`` raises ``KvorumError``, ``OSError`` or ``ValueError``, the record stays,
+        and the event ``left`` is set. ``tell`` is then called with the error message. Without ``tell``, the
+        message is logged once per record.
         """
         async with self._finishing:
             for intent, record in await asyncio.to_thread(self.unfinished):

@@ -1,4 +1,4 @@
-"""Writes the daemons' log lines to standard error, from where systemd takes them into the journal."""
+"""Writes the daemons' log lines to standard error, which systemd passes to the journal."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _OWN = ("kvorum.", "__main__")
 
 
 def log_to_stderr(level: int = logging.INFO) -> None:
-    """Log to standard error, from this level on.
+    """Log messages of at least ``level`` to standard error.
 
     Under systemd, each line is prefixed with its priority, so that ``journalctl -p warning`` works.
     """
@@ -22,7 +22,10 @@ def log_to_stderr(level: int = logging.INFO) -> None:
 
 
 class JournalFormatter(logging.Formatter):
-    """Prefixes each line with its priority (sd-daemon(3)), and adds the logger's name for libraries."""
+    """Prefixes each line with its priority (sd-daemon(3)).
+
+    Messages from third-party libraries also get the name of their logger.
+    """
 
     def format(self, record: logging.LogRecord) -> str:
         """Returns the formatted log record, with the priority prefix on each line."""

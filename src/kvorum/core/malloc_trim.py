@@ -1,4 +1,7 @@
-"""Returns unused memory to the kernel: after large requests or files, glibc keeps free pages."""
+"""Releases unused memory to the kernel.
+
+glibc would otherwise keep the pages that were freed after a large request or file.
+"""
 
 from __future__ import annotations
 

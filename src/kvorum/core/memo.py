@@ -11,9 +11,10 @@ V = TypeVar("V")
 
 
 class Memo(Generic[I, V]):
-    """Calls a function again only if its inputs have changed since the last call. It keeps one value.
+    """Caches one result of a function, and calls the function again only if its inputs have changed.
 
-    No invalidation is needed: each call compares the inputs. The inputs must be immutable, or copies.
+    No invalidation is needed, because each call compares the inputs with the previous ones. So the inputs
+    must not be modified later: pass immutable values or copies.
     """
 
     def __init__(self, make: Callable[[I], V]) -> None:
@@ -43,6 +44,6 @@ class MemoEach(Generic[K, I, V]):
         return kept[1]
 
     def keep_only(self, keys: Container[K]) -> None:
-        """Drop the values of all other keys."""
+        """Drop the cached values of all keys that are not in ``keys``."""
         for key in [key for key in self._kept if key not in keys]:
             del self._kept[key]

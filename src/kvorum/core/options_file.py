@@ -1,8 +1,10 @@
 """Parses and edits files of ``key: value`` lines, such as datacenter.cfg and nodes/N/config.
 
 The ``#`` lines at the top of the file are its description, in Markdown. Unprintable characters and ``%`` are
-percent-encoded in the description. Everything else is preserved: unknown keys, order, blank lines and later
-comments. An edit changes only the lines of the options that it sets or removes.
+percent-encoded in the description.
+
+An edit changes only the lines of the options that it sets or removes. Unknown keys, the order of the lines,
+blank lines and other comments are preserved.
 """
 
 from __future__ import annotations
@@ -21,9 +23,9 @@ class OptionsFile:
     """The content of an options file. It is immutable: an edit returns a new object."""
 
     head: tuple[str, ...]
-    """The lines of the description. Like all lines here, they include their newlines."""
+    """The lines of the description, including their newlines."""
     body: tuple[str, ...]
-    """All lines after the description."""
+    """All lines after the description, including their newlines."""
 
     @classmethod
     def parse(cls, text: str) -> OptionsFile:

@@ -1,4 +1,4 @@
-"""The paths on a node: the standard ones of an installed system, or all under one directory.
+"""Defines where a node keeps its files: in the standard system locations, or all under one directory.
 
 ``kvorum serve`` and the tests run as an ordinary user, so they keep everything under a directory of their
 own. Other code gets its paths from this module instead of hard-coding them.
@@ -20,11 +20,11 @@ class Paths(NamedTuple):
     database: Path
     """The store's SQLite file."""
     run: Path
-    """Sockets, and other files that may be lost at a reboot."""
+    """The directory for sockets and other files that may be lost at a reboot."""
     guests_run: Path
     """The sockets and pid files of running guests."""
     state: Path
-    """Data of this node that must survive a reboot."""
+    """The directory for this node's data that must survive a reboot."""
     log: Path
     """The log directory. The task logs and their index are in its subdirectory ``tasks``."""
 

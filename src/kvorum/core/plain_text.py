@@ -1,4 +1,4 @@
-"""Splits hand-edited files into lines, and converts the lines back to bytes without losing any.
+"""Decodes hand-edited files and splits them into lines. Encoding the text restores the exact bytes.
 
     text = decode(data)
     for line in lines(text):
@@ -6,8 +6,9 @@
     data = encode(text)
 
 All parsers of such files use this module, so the same rules hold for all of them. A byte-order mark is
-skipped. Blanks and invisible characters at the ends of a line are ignored. Only a newline ends a line:
-``str.splitlines`` would also split at U+2028, U+0085, form feed and others, which occur in people's notes.
+skipped. Blanks and invisible characters at the ends of a line are ignored. Only a newline ends a line.
+``str.splitlines`` is not used, because it also splits at U+2028, U+0085, form feed and other characters that
+occur in people's notes.
 """
 
 from __future__ import annotations
@@ -22,8 +23,11 @@ _UTF16 = {
     "\ufeff\u2063\u2063": (codecs.BOM_UTF16_LE, "utf-16-le"),
     "\ufeff\u2064\u2064": (codecs.BOM_UTF16_BE, "utf-16-be"),
 }
-"""Maps the prefix that ``decode`` gives a UTF-16 text to the file's byte-order mark and encoding. The prefix
-is U+FEFF and two zero-width characters, which tell ``encode`` the byte order."""
+"""Maps a marker prefix to the byte-order mark and the encoding of a UTF-16 file.
+
+``decode`` puts the prefix in front of the text, so that ``encode`` can restore UTF-16 in the same byte order.
+Each prefix is U+FEFF followed by two zero-width characters.
+"""
 
 _WIDTHLESS = (0xAD, 0x180E, *range(0x200B, 0x2010), *range(0x202A, 0x202F), *range(0x2060, 0x206A), 0xFEFF)
 """Zero-width characters: soft hyphen, blanks and joiners, direction marks and the byte-order mark."""
@@ -98,7 +102,7 @@ def stripped(line: str) -> str:
 
 
 def indented(line: str) -> bool:
-    """Returns whether a line begins with a blank, apart from a byte-order mark."""
+    """Returns whether a line begins with whitespace. A leading byte-order mark is ignored."""
     return unmarked(line)[1][:1].isspace()
 
 
@@ -109,7 +113,7 @@ def key_and_value(line: str) -> tuple[str, str]:
 
 
 def ending(line: str) -> str:
-    """Returns CRLF if ``line`` ends with it, else LF. Lines that are added next to it use this ending."""
+    """Returns CRLF if ``line`` ends with CRLF, else LF. Use it to give new lines the file's line ending."""
     return "\r\n" if line.endswith("\r\n") else "\n"
 
 
@@ -121,7 +125,7 @@ def _windows(data: bytes) -> str:
 def single_line(key: str, text: str) -> str:
     """Returns ``text`` if it is valid as the value of the option ``key``.
 
-    Raises ``ParameterError`` if it contains a line break or another control character, except a tab.
+    Raises ``ParameterError`` if it contains a line break or another control character. Tabs are allowed.
     """
     if any(ord(character) < 32 and character != "\t" for character in text):
         raise ParameterError({key: "it has several lines or a control character; write a single line"})

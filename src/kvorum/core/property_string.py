@@ -13,9 +13,9 @@ from kvorum.core.plain_text import stripped
 
 
 def parts(text: str) -> Iterator[tuple[str, str]]:
-    """Yields the key and value of each part that is not empty. The key is empty if there is no ``=``.
+    """Yields a (key, value) pair for each comma-separated part that has a value.
 
-    Raises ``ValueError`` for a value with an empty key.
+    A part without ``=`` gets the key "". Raises ``ValueError`` for a part such as ``=value``.
     """
     for part in text.split(","):
         key, equals, value = part.partition("=")

@@ -30,12 +30,12 @@ class Quorum(Protocol):
 
     @property
     def quorate(self) -> bool:
-        """Whether changes are possible."""
+        """Whether the node has quorum, so that changes are possible."""
         ...
 
 
 class Recovery:
-    """Runs the finishers of one package. They don't wait for each other."""
+    """Runs the finishers (recovery functions) of one package, each in its own asyncio task."""
 
     def __init__(self, watch_membership: Callable[[], AsyncIterator[Quorum]]) -> None:
         self._watch_membership = watch_membership
@@ -44,10 +44,12 @@ class Recovery:
     def register(
         self, kind: str, finish: Finish, left: asyncio.Event, *, alone_every_s: float | None = None
     ) -> None:
-        """Add a finisher. ``run`` calls it at the start, and again while ``left`` is set.
+        """Add the recovery function ``finish``. ``run`` calls it at the start, and whenever ``left`` is set.
 
-        ``finish`` must set ``left`` if it needs to be called again, and should log the reason only once. By
-        default, ``finish`` is only called while the node has quorum. If ``alone_every_s`` is given,
+        If ``finish`` needs another attempt, it must set the event ``left``. It should log the reason only
+        once, not at every attempt.
+
+        By default, ``finish`` is only called while the node has quorum. If ``alone_every_s`` is given,
         ``finish`` is also called without quorum, with a pause of that many seconds between calls.
         """
         left.set()
@@ -76,7 +78,7 @@ class Recovery:
                 await asyncio.sleep(LEAST_PAUSE_S)
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(RETRY_S):
-                        await anext(memberships)  # a change during the attempt counts too
+                        await anext(memberships)  # also sees a change made during the attempt
 
 
 @dataclass(slots=True)
@@ -89,7 +91,7 @@ class _Finisher:
     """The last failure that was logged."""
 
     async def attempt(self) -> None:
-        """Call ``finish``. A failure, such as a read-only disk, must not end the loop."""
+        """Call ``finish`` once. If it fails, as on a read-only disk, log the error and request a retry."""
         self.left.clear()
         try:
             await self.finish()

@@ -21,8 +21,9 @@ class ScriptFailed(Exception):
 class _Script(asyncio.SubprocessProtocol):
     """The subprocess protocol that collects a script's output and notices when the script exits.
 
-    ``asyncio.subprocess.Process`` would also wait for background children that keep the output pipe open.
-    This class reads and discards their later output, so that they neither block nor get a SIGPIPE.
+    ``asyncio.subprocess.Process`` is not used, because it also waits for background children that keep the
+    output pipe open. This class discards what such children print after the script's end. It keeps reading,
+    so that they neither block nor get a SIGPIPE.
     """
 
     def __init__(self) -> None:

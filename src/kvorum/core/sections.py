@@ -1,8 +1,8 @@
 """Parses and edits section files. A section is a ``type: id`` line and indented ``key value`` lines.
 
 storage.cfg, domains.cfg, replication.cfg, jobs.cfg and ha/*.cfg have this format. A ``SectionFile`` preserves
-every line; an edit changes only the lines of its options. An error in a section is recorded in
-``Section.problems`` and does not affect the other sections.
+every line. An edit changes only the lines of the options that it sets or removes. An error in a section is
+recorded in ``Section.problems`` and does not affect the other sections.
 """
 
 from __future__ import annotations
@@ -57,13 +57,18 @@ class Section:
     type: str
     id: str
     options: Mapping[str, str]
-    """The options by key. A flag without a value has the value ``1``; other keys without one are not set.
-    If a key is repeated, the first value counts."""
+    """The options by key. If a key is repeated, the first value counts.
+
+    A flag that is written without a value gets the value ``1``. Any other key without a value is left out.
+    """
     line: int = field(default=0, compare=False)
-    """The line where the section begins. A new section has a higher number than all others."""
+    """The line number of the section's header. A newly added section gets a number above all the others."""
     problems: tuple[Problem, ...] = field(default=(), compare=False)
     above: tuple[str, ...] = field(default=(), compare=False, repr=False)
-    """The comment directly above the section. Like all lines here, its lines include their newlines."""
+    """The comment lines directly above the section.
+
+    As in ``body`` and ``below``, they keep their newlines.
+    """
     body: tuple[str, ...] = field(default=(), compare=False, repr=False)
     """The lines from the section's header to its last option."""
     below: tuple[str, ...] = field(default=(), compare=False, repr=False)
@@ -124,9 +129,10 @@ class SectionFile:
     def parse(cls, text: str, types: Collection[str] = (), keys: Collection[str] = ()) -> SectionFile:
         """Parse the text of a file. This never fails.
 
-        ``types`` and ``keys`` are the known section types and option keys, if any. A line with a known type
-        begins a section even if it is indented. A line with a known key belongs to the section above it,
-        indented or not. Any other line that is not indented begins a section, possibly one without a name.
+        ``types`` and ``keys`` may list the known section types and option keys, which help to read badly
+        indented files. A line that starts with a known type begins a section, even if it is indented. A line
+        that starts with a known key is an option of the section above, even if it is not indented. Any other
+        unindented line begins a section. If that line is not a valid header, the section has no name.
         """
         top: list[str] = []
         problems: list[Problem] = []
@@ -160,7 +166,7 @@ class SectionFile:
         return "".join(parts)
 
     def replaced(self, old: Section, new: Section) -> SectionFile:
-        """Returns a copy in which ``new`` replaces the section that begins in the same line as ``old``."""
+        """Returns a copy in which ``new`` replaces the section ``old``, which is found by its line number."""
         return replace(self, sections=tuple(new if each.line == old.line else each for each in self.sections))
 
     def without(self, old: Section) -> SectionFile:
@@ -208,7 +214,7 @@ def parse(text: str) -> tuple[Section, ...]:
 
 
 def problems(text: str) -> tuple[Problem, ...]:
-    """Returns all errors in a file that can be found without knowing the meaning of its sections."""
+    """Returns a file's syntax errors and duplicates. The meaning of the options is not checked."""
     file = SectionFile.parse(text)
     found = [*file.problems, *(problem for section in file.sections for problem in section.problems)]
     known: dict[tuple[str, str], int] = {}
@@ -277,7 +283,7 @@ def _with_value(line: str, key: str, old: str, new: str) -> str:
 
 
 def _joined(body: list[str]) -> list[str]:
-    """Returns the lines, each with its newline. Only the last line of a file may have none."""
+    """Returns the lines, with a newline added wherever one is missing. The last line is left as it is."""
     return [
         line if line.endswith("\n") or at == len(body) - 1 else f"{line}\n" for at, line in enumerate(body)
     ]

@@ -42,7 +42,7 @@ class Frames:
         self._rest = b""
 
     def feed(self, data: bytes) -> list[Frame]:
-        """Add received bytes, and return the frames that they complete. Raises ``BadFrame``."""
+        """Add received bytes, and return the frames that are now complete. Raises ``BadFrame``."""
         self._rest += data
         found: list[Frame] = []
         while self._rest:
@@ -55,7 +55,7 @@ class Frames:
         return found
 
     def _next(self) -> tuple[int, Frame | None]:
-        """Returns the length of the first frame (0 if it is incomplete) and the frame."""
+        """Returns (length, frame) for the first buffered message. The length is 0 if it is incomplete."""
         match self._rest[:1]:
             case b"2":
                 return 1, None

@@ -10,7 +10,7 @@ FLAGS = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW
 
 
 def open_log(path: Path, mode: int = 0o640) -> int:
-    """Open a log file for appending. Creates it and its folder if they are missing. Raises ``OSError``."""
+    """Open a log file for appending, creating it and its folder if needed. Raises ``OSError``."""
     path.parent.mkdir(parents=True, exist_ok=True)
     return os.open(path, FLAGS, mode)
 

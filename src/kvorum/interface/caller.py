@@ -47,7 +47,7 @@ class Auditor(Protocol):
 
 
 class Caller:
-    """Calls methods with the services of this daemon. ``auditor`` records all calls except GET."""
+    """Calls API methods with this daemon's services. ``auditor`` records all calls except GET requests."""
 
     def __init__(
         self,
@@ -90,14 +90,14 @@ class Caller:
     ) -> object:
         """Call the method for a caller that ``authorise`` has accepted. For a task, return its UPID.
 
-        The permission is checked again with the decoded parameters, so that it applies to the values that the
-        method really gets, however the client spelled them. Raises ``ParameterError``, ``PermissionDenied``
-        and whatever the method raises.
+        The permission is checked again after the parameters are decoded. Otherwise, a client could evade a
+        rule for VM ``100`` by writing ``0100``. Raises ``ParameterError``, ``PermissionDenied`` and whatever
+        the method raises.
         """
         try:
             result = await self._call(match, identity, given, upload)
         except ParameterError as error:
-            wrong = ", ".join(error.errors)  # without the sentences, which may quote a password
+            wrong = ", ".join(error.errors)  # only the names: the messages may quote a password
             self._note(match, identity, given, error.code, f"{error.args[0]} ({wrong})")
             raise
         except KvorumError as error:

@@ -1,4 +1,4 @@
-"""Declares the methods of the API, each once, as a typed function.
+"""Provides the decorator and the types that declare an API method as one typed function.
 
     class GuestPath(Parameters):
         node: NodeName
@@ -9,7 +9,7 @@
     async def status(ctx: Context, p: GuestPath) -> GuestStatus:
         '''Get virtual machine status.'''
 
-REST, ``pvesh``, the commands, OpenAPI and the documentation are derived from this.
+The REST API, ``pvesh``, the commands, OpenAPI and the documentation are derived from these declarations.
 
 A long-running method is declared with ``task=True`` and returns ``Work``. The method does all its checks
 before it returns, so that errors reach the caller directly. The work then runs as a task, and the caller gets
@@ -39,9 +39,9 @@ LOCAL = "local"
 class Parameters(BaseModel):
     """The parameters of a method, including those in its path. Unknown parameters are an error.
 
-    A field has the name of its parameter. For names with dashes, use an alias:
-    ``Field(alias="target-node")``. Validators are built at a method's first call. This saves 7 MB in
-    pveproxy, which knows all methods but calls few.
+    Each field is named after its parameter. For names with dashes, use an alias:
+    ``Field(alias="target-node")``. The validators are not built until a method is first called. This saves 7
+    MB in pveproxy, which loads all methods but calls few of them.
     """
 
     model_config = ConfigDict(
@@ -70,7 +70,10 @@ Boolean = Annotated[bool, BeforeValidator(_boolean)]
 
 @dataclass(frozen=True, slots=True)
 class ForRoot:
-    """Marks a parameter that only ``root@pam`` (not with a token) or another node may set to non-zero."""
+    """Marks a parameter that only root or another node may set to a true (non-zero) value.
+
+    Root means the user ``root@pam``. Its API tokens are refused.
+    """
 
 
 RootBoolean = Annotated[Boolean, ForRoot()]
@@ -107,7 +110,10 @@ class Identity:
         return f"{self.user}!{self.token}" if self.token else self.user
 
     def owns(self, name: str) -> bool:
-        """Returns whether the caller owns a task started by ``name``. A user owns its tokens' tasks too."""
+        """Returns whether the caller owns a task that the user or token ``name`` has started.
+
+        A user also owns the tasks of their API tokens.
+        """
         return self.name in (name, name.partition("!")[0])
 
 
@@ -168,11 +174,14 @@ class WebSocket(Protocol):
     """An open websocket (RFC 6455), for a method declared with ``websocket=True``."""
 
     async def receive(self) -> bytes | None:
-        """Returns the next message (texts as UTF-8), or ``None`` when the client has closed the socket."""
+        """Returns the next message, or ``None`` once the client has closed the socket.
+
+        A text message is returned as UTF-8 bytes.
+        """
         ...
 
     async def send(self, data: bytes) -> None:
-        """Send a message; waits for a slow client. Raises ``ConnectionError`` if the client is gone."""
+        """Send a message, waiting if the client is slow. Raises ``ConnectionError`` if the client is gone."""
         ...
 
 
@@ -242,8 +251,9 @@ class Command:
     """Exposes a method as a command: ``Command("qm start", "vmid")`` gives ``qm start <vmid> [--options]``.
 
     ``arguments`` are the positional parameters, in order. The last one takes all remaining words if its name
-    ends in ``...``. ``output`` is the function of ``cli`` that prints the result; by default, that is a
-    generic table or ``key: value`` lines. A path parameter ``node`` is set to the local node.
+    ends in ``...``. ``output`` names the function in the package ``cli`` that prints the result. By default,
+    the result is printed as a table or as ``key: value`` lines. The path parameter ``node`` defaults to the
+    local node.
     """
 
     name: str
@@ -283,16 +293,21 @@ class Method:
     permission: Requirement
     where: Where
     protected: bool
-    """Whether the method must run in pvedaemon, as root. If not, the receiving daemon runs it."""
+    """Whether the method must run in pvedaemon, as root. If not, pveproxy may run it itself."""
     task: bool
     allow_token: bool
     summary: str
     commands: tuple[Command, ...] = field(default=())
     upload: bool = False
-    """Whether the method takes a file. The body is then ``multipart/form-data`` with the fields first, and is
-    streamed."""
+    """Whether the method takes a file.
+
+    The request's body is then streamed as ``multipart/form-data``, with the form fields before the file.
+    """
     remembered: bool = False
-    """Whether the receiving node answers from its own records while the node in the path is offline."""
+    """Whether the method also works while the node named in the path is offline.
+
+    The node that received the request then answers it from stored data, instead of forwarding it.
+    """
     websocket: bool = False
     """Whether the method answers with a websocket. It then returns a ``Conversation``."""
 

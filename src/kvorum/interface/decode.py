@@ -23,13 +23,15 @@ from kvorum.interface.declare import Parameters
 Pairs: TypeAlias = Sequence[tuple[str, str]]
 
 _SELECTIONS = frozenset({"vmid", "vms"})
-"""The parameters that select the guests a method acts on.
+"""The parameters that select which guests a method acts on.
 
-For these, an empty value must not count as omitted, because omitting them selects all guests.
+Omitting them selects all guests, so an empty value must not be treated as omitted.
 """
 MAX_PARAMETERS = 4096
-"""The maximum number of parameters in a request, which is more than any method has. A longer list is refused
-before it is processed."""
+"""The maximum number of parameters in a request. No method has this many.
+
+A request with more parameters is refused before they are validated.
+"""
 
 
 def read_form(text: str) -> Pairs:
@@ -80,8 +82,8 @@ def _text(value: object) -> str:
 class Decoder:
     """Converts (name, text) pairs into the parameter model of one method. Each method has one decoder.
 
-    ``clears`` says that the method changes settings, so that an empty string clears a setting instead of
-    counting as omitted.
+    ``clears`` is true for methods that change settings (PUT). For these methods, an empty string is passed
+    on, so that it can clear a setting.
     """
 
     def __init__(self, model: type[Parameters], *, clears: bool = True) -> None:
@@ -103,10 +105,14 @@ class Decoder:
     def decode(self, path: Mapping[str, str], given: Pairs = ()) -> Parameters:
         """Build the parameter model from the values in the URL's path and the query or body (``given``).
 
-        An empty value counts as omitted if the parameter is optional and can't be empty, such as a number.
-        Unless the method changes settings (``clears``), the same goes for optional strings that default to
-        ``None``. A method with a ``delete`` parameter never ignores an empty value: it refuses an invalid
-        one, and tells the caller to use ``delete``.
+        An empty value for an optional parameter is handled by the first rule that applies:
+
+        - If the method has a ``delete`` parameter, the value is validated like any other. If it is invalid,
+          the error message tells the caller to use ``delete``.
+        - If the parameter can't be empty, such as a number, it counts as omitted.
+        - If the parameter defaults to ``None`` and ``clears`` is false, it also counts as omitted.
+
+        These rules do not apply to ``vmid`` and ``vms``, which never count as omitted (``_SELECTIONS``).
 
         Raises ``ParameterError`` with a message for each parameter that is unknown, missing, wrong, or given
         twice with different values.
@@ -153,7 +159,7 @@ def _given_twice(name: str, first: str, second: str, *, in_path: bool) -> str:
 
 
 def _is_sequence(annotation: object) -> bool:
-    """Returns whether a field takes several values, also inside ``Annotated`` and ``| None``."""
+    """Returns whether a field's type is a sequence or set. ``Annotated`` and ``| None`` are unwrapped."""
     origin = typing.get_origin(annotation)
     if origin is typing.Annotated:
         return _is_sequence(typing.get_args(annotation)[0])
@@ -174,7 +180,7 @@ def _sentences(errors: Iterable[ErrorDetails]) -> dict[str, str]:
 
 
 def _sentence(error: ErrorDetails) -> str:
-    """Converts one of pydantic's errors to a message in the wording that users of the API know."""
+    """Converts a pydantic error to a message in the API's established wording."""
     kind, given, context = error["type"], error.get("input"), error.get("ctx", {})
     match kind:
         case "missing":

@@ -27,9 +27,10 @@ _encoder = msgspec.json.Encoder()
 
 @dataclass(frozen=True, slots=True)
 class Page(Generic[T]):
-    """One page of a longer list. The response has the rows in ``data`` and the full length in ``total``.
+    """One page of a longer list.
 
-    ``beside`` holds further top-level keys for the answer.
+    In the response, ``data`` holds the page's rows, and ``total`` is the length of the whole list. ``beside``
+    holds further top-level keys for the response.
     """
 
     rows: Sequence[T]
@@ -39,9 +40,10 @@ class Page(Generic[T]):
 
 @dataclass(frozen=True, slots=True)
 class Encoded(Generic[T]):
-    """A result that is already JSON, as ``to_json(plain(...))`` would encode a ``T``.
+    """A result of type ``T`` that is already encoded as JSON, and is copied into the response unchanged.
 
-    This is for long lists whose rows are cached as JSON. They are copied into the answer.
+    This is for long lists whose rows are cached as JSON. The bytes must be the same as the output of
+    ``to_json(plain(result))``.
     """
 
     json: bytes
@@ -54,10 +56,10 @@ class Encoded(Generic[T]):
 
 @dataclass(frozen=True, slots=True)
 class Download(Generic[T]):
-    """A result that is a file on this node, which is sent to the client unchanged.
+    """A result that sends a file from this node's disk to the client, unchanged.
 
-    If ``shown`` is set, only a request for the response format ``png`` gets the file. Requests for a JSON
-    format get ``shown`` instead.
+    If ``shown`` is set, the file is only sent for requests under ``/api2/png``. Requests for JSON get
+    ``shown`` instead.
     """
 
     path: PurePath
@@ -69,7 +71,10 @@ class Download(Generic[T]):
 
 @dataclass(frozen=True, slots=True)
 class ViewerFile(Generic[T]):
-    """The settings for a SPICE viewer: a file in the response format ``spiceconfig``, else JSON."""
+    """A result with the settings for a SPICE viewer.
+
+    Requests under ``/api2/spiceconfig`` get the settings as a file. Other requests get them as JSON.
+    """
 
     shown: T
     name: str
@@ -82,7 +87,7 @@ def plain(value: object) -> object:
     if kind in _AS_IS:
         return value
     if kind is dict:
-        return _object(value)  # type: ignore[arg-type]  # its class was just looked at
+        return _object(value)  # type: ignore[arg-type]  # the class was checked above
     if kind is bool:
         return int(value)  # type: ignore[call-overload]
     if isinstance(value, list | tuple | AbstractSet):
@@ -138,7 +143,7 @@ def _readable(value: object) -> object:
 
 
 def success(result: object) -> dict[str, object]:
-    """Returns the body of a successful answer: ``data``, and ``total`` for a ``Page``."""
+    """Returns the body of a successful response. It has the key ``data``, plus ``total`` for a ``Page``."""
     if isinstance(result, Page):
         return {"data": plain(result.rows), "total": result.total, **result.beside}
     if isinstance(result, Encoded):

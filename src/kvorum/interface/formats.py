@@ -1,7 +1,8 @@
-"""Parameter types with special formats that existing clients use.
+"""Defines parameter types for the special formats that existing clients use.
 
-A ``-list`` parameter contains several values in one string, separated by commas, semicolons, NULs or blanks.
-An array parameter is instead repeated once for each value. Both are converted to a sequence of strings.
+A list can be sent in two ways. A ``-list`` parameter contains several values in one string, separated by
+commas, semicolons, NULs or blanks. An array parameter is instead repeated once for each value. Both are
+converted to a sequence of strings.
 """
 
 from __future__ import annotations

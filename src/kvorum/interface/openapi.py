@@ -1,7 +1,7 @@
 """Generates the OpenAPI 3.1 document of all declared methods. Pure.
 
-Numbered parameters (``net0`` … ``net31``) are combined into one pattern. Methods that only other nodes may
-call are left out. The parameter ``volume`` takes the rest of the path and may contain slashes, which OpenAPI
+Numbered parameters (``net0`` … ``net31``) are combined into one pattern. Internal methods for calls between
+nodes are left out. The parameter ``volume`` takes the rest of the path and may contain slashes, which OpenAPI
 can't express.
 """
 
@@ -126,9 +126,10 @@ def render(found: Mapping[str, Any]) -> str:
 
 
 def directories(methods: Iterable[Method]) -> dict[str, tuple[str, ...]]:
-    """Maps each path that has methods below it, but no GET method of its own, to its children's names.
+    """Maps each directory path to the names of its children.
 
-    Children that are parameters, such as ``{vmid}``, are not listed.
+    A directory is a path that has methods below it, but no GET method of its own. Children that are
+    parameters, such as ``{vmid}``, are not listed.
     """
     below: dict[str, set[str]] = {}
     answered = set()
@@ -232,9 +233,9 @@ def _body(properties: dict[str, Schema], required: set[str], more: bool) -> Sche
 
 
 def _families(properties: dict[str, Schema]) -> tuple[dict[str, Schema], dict[str, Schema]]:
-    """Replace numbered properties with equal schemas (``net0``, ``net1``, …) by one name pattern.
+    """Combine numbered properties (``net0``, ``net1``, …) into one name pattern if their schemas are equal.
 
-    Returns the remaining properties by name, and the combined ones by pattern.
+    Returns two dicts of schemas: the remaining properties by name, and the combined ones by pattern.
     """
     members: dict[str, list[int]] = {}
     for name in properties:

@@ -7,7 +7,10 @@ from collections.abc import Mapping
 
 
 class Peers(ABC):
-    """A client for the API of the cluster's other nodes. It uses mTLS and this node's ticket."""
+    """A client for the API of the cluster's other nodes.
+
+    It verifies the other node's TLS certificate, and authenticates with a ticket that this node has signed.
+    """
 
     @abstractmethod
     async def call(
@@ -21,6 +24,7 @@ class Peers(ABC):
     ) -> object:
         """Call ``verb path`` (without ``/api2/json``) on a node and return the ``data`` of the answer.
 
-        ``timeout`` is in seconds. ``node`` may also be the local node. Raises the ``KvorumError`` that the
-        other node returned (with its message and code), ``Unreachable``, or ``DeadlineExceeded``.
+        ``timeout`` is in seconds. ``node`` may also be the local node. If the method fails, its error is
+        raised here as a ``KvorumError`` with the same message and code. Raises ``Unreachable`` or
+        ``DeadlineExceeded`` if the node does not answer.
         """

@@ -28,23 +28,27 @@ ROOT = "root@pam"
 
 _VARIABLE = re.compile(r"\{([^}]+)\}")
 _POOLS = frozenset({"pool", "poolid"})
-"""The variables of a permission path whose values may contain slashes, because pools can be nested."""
+"""The path variables that hold pool names. Their values may contain slashes, because pools can be nested."""
 
 ALLOCATES: Mapping[str, str] = {
     "storage": "Datastore.Allocate",
     "vms": "VM.Allocate",
     "pool": "Pool.Allocate",
 }
-"""Maps the first segment of an ACL path to the privilege that allows granting permissions below it."""
+"""Maps the first segment of an ACL path to the privilege for creating such objects.
+
+This privilege also allows granting permissions on the object, like Permissions.Modify.
+"""
 
 
 def authorise(
     requirement: Requirement, identity: Identity | None, authority: Authority, values: Mapping[str, str]
 ) -> None:
-    """Check that the caller meets a requirement. ``values`` fill variables such as ``{vmid}`` in its paths.
+    """Check that the caller meets a requirement.
 
-    Raises ``AuthenticationError`` if nobody is logged in, and ``PermissionDenied`` with the missing
-    privilege.
+    ``values`` fill variables such as ``{vmid}`` in the requirement's paths. Raises ``AuthenticationError`` if
+    the caller is not logged in. Raises ``PermissionDenied``, naming the missing privilege, if the requirement
+    is not met.
     """
     if isinstance(requirement, Anyone):
         return
@@ -153,9 +157,10 @@ def _lacking_rights_on(path: str, identity: Identity, authority: Authority) -> s
 
 
 def fill(template: str, values: Mapping[str, str]) -> str | None:
-    """Fill the variables of a permission path.
+    """Returns a permission path such as ``/vms/{vmid}`` with its variables filled in.
 
-    Returns ``None`` if a value is missing, or if it would lead to another path, as ``..`` or ``a/b`` would.
+    Returns ``None`` if a value is missing, or if a value such as ``..`` or ``a/b`` would lead to another
+    path.
     """
     filled: list[str] = []
     for segment in template.split("/"):

@@ -1,4 +1,7 @@
-"""Generates the API reference in Markdown from the OpenAPI document, with one page for each area. Pure."""
+"""Generates the API reference in Markdown from the OpenAPI document. Pure.
+
+There is one page for each area of the API. An area is a top-level path, such as ``/nodes``.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,7 @@ from typing import Any
 
 
 def pages(document: Mapping[str, Any]) -> dict[str, str]:
-    """Returns the pages by file name. ``README.md`` lists the areas, and each other page describes one."""
+    """Returns the pages by file name: one for each top-level API path, and the index ``README.md``."""
     areas: dict[str, list[str]] = {}
     for path, item in document["paths"].items():
         for verb in sorted(item):

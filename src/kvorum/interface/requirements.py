@@ -1,4 +1,4 @@
-"""The requirements that a method can declare: who may call it. ``permission`` checks them."""
+"""Defines the requirements that say who may call a method. The module ``permission`` checks them."""
 
 from __future__ import annotations
 
@@ -32,9 +32,10 @@ class NodeOnly(Requirement):
 
 @dataclass(frozen=True, slots=True)
 class Privilege(Requirement):
-    """Requires all of the privileges on a path such as ``/vms/{vmid}``, or with ``any_of`` one of them.
+    """Requires privileges on a path such as ``/vms/{vmid}``.
 
-    With ``require_param``, the requirement is met only if that parameter was given.
+    The caller needs all of the named privileges. With ``any_of``, one of them is enough. If ``require_param``
+    names a parameter, the request must also contain that parameter.
     """
 
     path: str
@@ -51,12 +52,12 @@ class Privilege(Requirement):
 
 @dataclass(frozen=True, slots=True)
 class OwnUser(Requirement):
-    """Requires that the parameter ``userid`` names the caller. An API token does not count as its user."""
+    """Requires that the parameter ``userid`` names the caller. The API tokens of that user are refused."""
 
 
 @dataclass(frozen=True, slots=True)
 class RealmPrivilege(Requirement):
-    """Requires a privilege on ``/access/realm/REALM``, for the realm of the user that ``userid`` names."""
+    """Requires a privilege on ``/access/realm/REALM``. REALM is taken from the parameter ``userid``."""
 
     name: str
 
@@ -68,12 +69,19 @@ class GroupsGiven(enum.Enum):
     CREATE = "create"
     """``groups`` lists the groups of a new user. The caller needs the privilege on each of them."""
     UPDATE = "update"
-    """Like ``CREATE``, and the privilege is also needed on one of the user's current groups."""
+    """``groups`` lists the new groups of an existing user.
+
+    The caller needs the privilege on each of them, and on one of the user's current groups.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class UserPrivilege(Requirement):
-    """Requires one of the privileges on ``/access/groups``, or on a group of the user in ``userid``."""
+    """Requires a privilege over the user named in the parameter ``userid``.
+
+    The caller needs any one of the named privileges, either on ``/access/groups`` or on one of that user's
+    groups.
+    """
 
     names: tuple[str, ...]
     groups: GroupsGiven = GroupsGiven.IGNORED
@@ -85,11 +93,11 @@ class UserPrivilege(Requirement):
 
 @dataclass(frozen=True, slots=True)
 class RightsOn(Requirement):
-    """Requires the right to change the permissions on the ACL path that ``parameter`` contains.
+    """Requires the right to change the permissions on an ACL path.
 
-    The caller needs Permissions.Modify on that path, or the privilege that allocates such objects, such as
-    VM.Allocate. A caller with only the allocating privilege may grant only privileges that it has itself; the
-    method must check that.
+    ``parameter`` names the method's parameter that holds the path. The caller needs Permissions.Modify on
+    that path, or the privilege for creating such objects (for example VM.Allocate). In the second case,
+    callers may only grant privileges that they have themselves. The method must check this limit.
     """
 
     parameter: str = "path"

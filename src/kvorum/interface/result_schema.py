@@ -60,7 +60,7 @@ def result_schema(result: Any) -> Schema:
 
 
 def is_page(result: Any) -> bool:
-    """Returns whether the answer has ``total`` beside ``data``."""
+    """Returns whether the result may be a ``Page``, whose response has ``total`` as well as ``data``."""
     return any((typing.get_origin(part) or part) is Page for part in _alternatives(result))
 
 
@@ -70,7 +70,7 @@ def is_download(result: Any) -> bool:
 
 
 def is_picture(result: Any) -> bool:
-    """Returns whether the answer may be an image, for which the JSON formats return ``Download.shown``."""
+    """Returns whether the result may be an image. Requests for JSON get ``Download.shown`` in its place."""
     return any(
         typing.get_origin(part) is Download and typing.get_args(part) != (types.NoneType,)
         for part in _alternatives(result)
@@ -131,7 +131,11 @@ def _typed_dict(kind: Any) -> Schema:
 
 
 def _object(hints: Mapping[str, Any], named: frozenset[str]) -> Schema:
-    """Returns the schema of an object. A value that may be ``None`` is optional, and never ``null``."""
+    """Returns the schema of an object.
+
+    A field that may be ``None`` becomes an optional property, because it is left out instead of sent as
+    ``null``.
+    """
     required, properties = [], {}
     for name, hint in hints.items():
         parts = typing.get_args(hint) if typing.get_origin(hint) in (Union, types.UnionType) else (hint,)

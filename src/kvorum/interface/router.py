@@ -1,8 +1,8 @@
 """Finds the method for a path, in a tree of path templates that is built once from the declarations.
 
-A literal path segment has priority over a parameter. A GET of a path that has no GET method of its own lists
-the path's children. A last parameter named ``volume`` takes the rest of the path, since volume ids contain
-slashes.
+A literal path segment has priority over a parameter. If a path has no GET method of its own, a GET request
+lists the path's children. If a template ends with ``{volume}``, that parameter takes the rest of the path,
+since volume ids contain slashes.
 """
 
 from __future__ import annotations
@@ -31,14 +31,14 @@ class Route:
     def decoder(self) -> Decoder:
         """The decoder of the method's parameters.
 
-        It is built at the first call, because a daemon knows all methods but calls few.
+        It is built on first use, because a daemon loads all methods but calls few of them.
         """
         return Decoder(self.method.parameters, clears=self.method.verb == "PUT")
 
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """The directory index of a path that has no GET method of its own: the names of its children."""
+    """A directory index: the names of a path's children. It answers GET if the path has no GET method."""
 
     names: tuple[str, ...]
 
@@ -49,7 +49,7 @@ class Listing:
 
 @dataclass(frozen=True, slots=True)
 class Match:
-    """The target of a request, and the values of the parameters in its path."""
+    """The result of routing a request: its method or directory index, and its path parameters."""
 
     target: Route | Listing
     values: Mapping[str, str]
@@ -88,9 +88,10 @@ class Router:
         self._collect(self._root, "")
 
     def match(self, verb: str, path: str) -> Match:
-        """Find the target of ``verb path``. The path is percent-encoded and has no ``/api2/json``.
+        """Find the method or directory index for ``verb path``.
 
-        Raises ``NotImplementedHere`` if no method or directory matches.
+        ``path`` is percent-encoded and does not include the prefix ``/api2/json``. Raises
+        ``NotImplementedHere`` if nothing matches.
         """
         found = self._fixed.get((verb, path))
         if found is None:
@@ -139,7 +140,7 @@ class Router:
         node.routes[method.verb] = Route(method)
 
     def _collect(self, node: _Node, path: str) -> None:
-        """Index the targets of all paths without parameters, so that ``match`` finds them in one look-up."""
+        """Index all paths that have no parameters, so that ``match`` finds them in one dict look-up."""
         for verb in {*node.routes, "GET"}:
             found = node.match(verb, _NO_VALUES)
             if found is not None:

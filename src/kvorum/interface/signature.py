@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 def read_signature(function: Callable[..., Any]) -> tuple[type[Parameters], Any]:
-    """Returns the model of the second argument and the return annotation.
+    """Returns a method's parameter model (the type of its second argument) and its return type.
 
     Raises ``TypeError`` if the function does not have the form ``(ctx: Context, p: SomeParameters)``.
     """

@@ -1,1 +1,4 @@
-"""The HTTP daemons: pvedaemon on its socket, pveproxy on port 8006, and both in one process for ``serve``."""
+"""Implements the HTTP daemons: pvedaemon on a Unix socket, and pveproxy on port 8006.
+
+``kvorum serve`` runs both in one process.
+"""

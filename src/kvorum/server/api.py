@@ -1,9 +1,9 @@
 """Answers API requests: identifies the caller, finds the method, and calls it in the right place.
 
-Both pveproxy and pvedaemon use the class ``Api``. pveproxy passes protected methods to pvedaemon, and a
-request for another node is forwarded to that node. All other methods are called in the daemon's own process.
-There is no middleware between the request and the method: ``interface.router`` finds the method, and
-``interface.caller`` calls it.
+Both pveproxy and pvedaemon use the class ``Api``. A request for another node is forwarded to that node.
+pveproxy passes protected methods (those that need root) to pvedaemon. All other methods are called in the
+daemon's own process. There is no middleware between the request and the method: ``interface.router`` finds
+the method, and ``interface.caller`` calls it.
 """
 
 from __future__ import annotations
@@ -96,7 +96,10 @@ class Api:
         self._description = Description()
 
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
-        """Answer a request for a path below ``/api2/``, or for ``/metrics``. Raises only when cancelled."""
+        """Answer a request for a path below ``/api2/``, or for ``/metrics``.
+
+        Errors become error responses. Only cancellation and ``ConnectionError`` propagate.
+        """
         path = request.raw_path.partition("?")[0]
         if path == METRICS:
             return await self.handle_as(request, "/kvorum/metrics", replies.TEXT)
@@ -126,7 +129,7 @@ class Api:
         except Exception as error:
             answer = replies.unexpected(error, f"{request.method} {path}", flavour)
             if request.writer.output_size and request.transport is not None:
-                request.transport.abort()  # a stream had begun: closing it shows that it is incomplete
+                request.transport.abort()  # shows the client that the response is incomplete
             return answer
 
     async def _answer(
@@ -162,7 +165,7 @@ class Api:
                 sent,
                 given,
                 needed=node_versions(self._store).all_have(SIGNED_PARAMETERS),
-                once=request.method == hdrs.METH_POST,  # requests that may be repeated are not POST
+                once=request.method == hdrs.METH_POST,  # refuse a replayed POST; other verbs may be retried
             )
         self._caller.authorise(match, identity, given)
         if isinstance(target, Route) and target.method.websocket:
@@ -175,7 +178,7 @@ class Api:
     async def _with_token(
         self, request: web.BaseRequest, sent: Credentials, daemon: DaemonForwarder
     ) -> web.StreamResponse:
-        """Pass a request with a token to pvedaemon, since only root may read the tokens' secrets.
+        """Forward a request that uses an API token to pvedaemon, since only root may read token secrets.
 
         Raises ``AuthenticationError`` if the token does not exist.
         """
@@ -202,7 +205,7 @@ class Api:
     def _still(
         self, sent: Credentials, match: Match, identity: Identity | None, given: Pairs
     ) -> Callable[[], None]:
-        """Returns a function that checks the caller's login and permissions again while a websocket is open.
+        """Returns a function that checks the caller's login and permissions again, for an open websocket.
 
         The function raises the same errors as ``Caller.authorise``.
         """
@@ -253,7 +256,7 @@ class Api:
         return await self._events.follow(request, self._follow(task), who)
 
     def _require_login(self, identity: Identity | None, route: Route) -> None:
-        """Reject clients that are not logged in before they use up resources.
+        """Reject a client that is not logged in, before any resources are spent on forwarding its request.
 
         Permissions are checked later, by the daemon that runs the method.
         """
@@ -296,9 +299,10 @@ class Api:
             )
 
     def _own_ticket(self, sent: Credentials, identity: Identity | None) -> dict[str, str]:
-        """Returns headers with a new ticket for forwarding a local command, which arrives without one.
+        """Returns the authentication headers for forwarding a local command's request to another node.
 
-        The result is empty if the request has credentials of its own.
+        A local command sends no credentials, so a new ticket is issued for it. The result is empty if the
+        request has credentials of its own.
         """
         if sent or identity is None:
             return {}
@@ -354,7 +358,7 @@ def _read_body(content_type: str, body: bytes) -> Pairs:
 
 
 def _has_format(match: Match, flavour: str) -> None:
-    """Raise ``NotImplementedHere`` if the method has no answer in the requested format."""
+    """Raise ``NotImplementedHere`` if the method does not support the requested response format."""
     result = match.target.method.result if isinstance(match.target, Route) else None
     if flavour == replies.PNG and not is_picture(result):
         raise NotImplementedHere("this method returns no picture; use /api2/json")
@@ -367,10 +371,10 @@ def _open(match: Match) -> bool:
 
 
 def _uploads_from_no_page(request: web.BaseRequest, match: Match) -> bool:
-    """Returns whether this is an upload that does not come from a web page.
+    """Returns whether this is an upload from a client other than a browser. It needs no CSRF token.
 
     Existing clients send no CSRF token with an upload. That is safe to accept, because CSRF only affects
-    browsers, and browsers send an ``Origin`` header.
+    browsers. A browser is recognised by its ``Origin`` header.
     """
     route = match.target
     return isinstance(route, Route) and route.method.upload and hdrs.ORIGIN not in request.headers
@@ -379,6 +383,7 @@ def _uploads_from_no_page(request: web.BaseRequest, match: Match) -> bool:
 def _address(request: web.BaseRequest) -> str:
     """Returns the client's address.
 
-    On pvedaemon's socket, ``remote`` is empty, and pveproxy passes the address in ``X-Forwarded-For``.
+    On pvedaemon's Unix socket, ``request.remote`` is empty, so pveproxy passes the address in
+    ``X-Forwarded-For``.
     """
     return request.remote or request.headers.get(credentials.FORWARDED_FOR) or ""

@@ -1,6 +1,6 @@
-"""The certificates that this node presents and trusts. They are in the store, and changes apply at once.
+"""Builds TLS contexts from the certificates in the store. A changed certificate takes effect at once.
 
-Private keys go from the store's memory into OpenSSL and are never written to disk.
+Private keys are passed from the store to OpenSSL in memory, without a temporary file on disk.
 """
 
 from __future__ import annotations
@@ -32,10 +32,15 @@ class Certificates:
     def page(self) -> ssl.SSLContext:
         """Returns the TLS context for the web page. Raises ``KvorumError`` if there is no certificate.
 
-        The first choice is ``pveproxy-ssl.pem``. The second is the certificate from before this node joined a
-        cluster, until the administrator switches to the new one. The last is the node's own certificate.
-        While the node joins or leaves a cluster, the new store may have none of these; the previous context
-        is then reused.
+        The first usable certificate in this list is taken:
+
+        1. The administrator's custom certificate, ``pveproxy-ssl.pem``.
+        2. The certificate that this node had before it joined the cluster, ``former-ssl.pem``. It exists
+           until the administrator switches to the new certificate.
+        3. The node's own certificate.
+
+        While the node joins or leaves a cluster, the store may have none of these. The previous context is
+        then reused.
         """
         for name in PAGE:
             path = f"nodes/{self._store.node}/{name}"
@@ -45,7 +50,7 @@ class Certificates:
                     self._shown = self._server(name, [own[0], own[1]])
                     return self._shown
                 except ssl.SSLError:
-                    continue  # an unusable certificate must not disable the page on which it can be replaced
+                    continue  # keep the page reachable, so that the broken certificate can be replaced
         try:
             self._shown = self.node()
         except KvorumError:
@@ -128,9 +133,10 @@ class Certificates:
 
 
 def _state(files: Sequence[File]) -> tuple[tuple[str, bytes], ...]:
-    """Returns the content of the files, as the key of the cache.
+    """Returns the paths and contents of the files, for use as a cache key.
 
-    Versions are not enough: after a join, another store may have other files with the same versions.
+    The files' version numbers would not be enough. Joining a cluster replaces the store, and a different file
+    may then have the same version number.
     """
     return tuple((file.path, file.data) for file in files)
 

@@ -1,4 +1,4 @@
-"""The HTTP server and its connections. Malformed requests get the same JSON errors as other requests.
+"""Provides the HTTP server and its connections. Even a malformed request gets its error as JSON.
 
 The number of connections is limited, in total and per address, so that nobody can use up a daemon's memory.
 """

@@ -57,11 +57,11 @@ def _raw(text: str) -> str:
 
 
 def command_identity(request: web.BaseRequest) -> Identity | None:
-    """Returns ``root@pam`` for a command on pvedaemon's own socket, else ``None``.
+    """Returns ``root@pam`` if the request comes from a local command such as ``qm``, else ``None``.
 
-    The kernel identifies the user of the client (unix(7), SO_PEERCRED), which must be root or the user of
-    this daemon. A request that pveproxy passes on for a client has an ``X-Forwarded-For`` header, and never
-    counts as a command.
+    A local command connects to pvedaemon's Unix socket, and runs as root or as the same user as this daemon.
+    The kernel reports the client's user (unix(7), SO_PEERCRED). A request forwarded by pveproxy has an
+    ``X-Forwarded-For`` header, and never counts as a local command.
     """
     if FORWARDED_FOR in request.headers or request.transport is None:
         return None

@@ -1,4 +1,4 @@
-"""Code that the daemons' main functions share: the store, systemd's notifications, signals and the log."""
+"""Starts and stops a daemon: sets up logging, opens the store, notifies systemd and handles signals."""
 
 from __future__ import annotations
 
@@ -50,10 +50,10 @@ def plain_errors() -> Iterator[None]:
 
 
 async def stay_small() -> None:
-    """Returns free memory to the kernel whenever this process has grown. Runs until cancelled."""
+    """Release free memory to the kernel whenever this process has grown. Runs until cancelled."""
     least = malloc_trim.resident_bytes()
     while True:
-        await asyncio.sleep(TRIM_EVERY_S)  # there is no event for the size of the heap
+        await asyncio.sleep(TRIM_EVERY_S)  # poll, because no event reports a growing heap
         if malloc_trim.resident_bytes() > least + GROWN_BYTES:
             gc.collect()
             await asyncio.to_thread(malloc_trim.give_back)
@@ -76,12 +76,12 @@ def main(name: str, running: Running) -> None:
     root = parser.parse_args().root
     log_to_stderr()
     allow_many_connections()
-    gc.disable()  # until the daemon is ready: it loads modules, and nearly all new objects stay
+    gc.disable()  # during startup, which loads modules and creates almost no garbage
     asyncio.run(_run(name, running, Paths.under(root) if root else Paths.system()))
 
 
 async def _run(name: str, running: Running, paths: Paths) -> None:
-    """Open the store and the daemon, notify systemd, and close both after the signal to stop."""
+    """Open the store, start the daemon and notify systemd. Shut down on SIGTERM or SIGINT."""
     try:
         with plain_errors():
             async with StoreClient(paths.store_socket) as store, running(store, paths):

@@ -1,7 +1,7 @@
-"""Serves the description of the API: ``/api2/openapi.json``, and as web pages in ``/api2/html/``.
+"""Serves the API's documentation, as ``/api2/openapi.json`` and as web pages under ``/api2/html/``.
 
-The document is generated in advance. Anyone may read it, since it says nothing about this node. The pages
-need no script and nothing from other servers.
+The OpenAPI document is generated in advance. Anyone may read it, since it says nothing about this node. The
+pages use no JavaScript and load nothing from other servers.
 """
 
 from __future__ import annotations
@@ -31,17 +31,17 @@ _LINK = re.compile(r'href="(\w+)\.md"')
 
 
 class Description:
-    """The document and its pages. The pages are created at the first request and cached."""
+    """Serves the OpenAPI document and its HTML pages. The pages are built on first request and cached."""
 
     def __init__(self) -> None:
         self._made: dict[str, bytes] = {}
 
     def answers(self, path: str) -> bool:
-        """Returns whether a path belongs to the description."""
+        """Returns whether a path belongs to the API's documentation."""
         return path in (DOCUMENT, PAGES) or path.startswith(f"{PAGES}/")
 
     def handle(self, request: web.BaseRequest, path: str) -> web.StreamResponse:
-        """Answer GET and HEAD for a path of the description."""
+        """Answer a GET or HEAD request for the OpenAPI document or one of its HTML pages."""
         if request.method not in (hdrs.METH_GET, hdrs.METH_HEAD):
             return web.Response(status=405, text="only GET\n", headers={**_COMMON, "Allow": "GET, HEAD"})
         if path == DOCUMENT:

@@ -21,21 +21,25 @@ from kvorum.server.sockets import MAX_MESSAGE_BYTES, exchange, opening, protocol
 from kvorum.store import Store
 
 FORWARDED = "Kvorum-Forwarded"
-"""The header that names the node that forwarded a request. Such a request is not forwarded again."""
+"""The header that marks a request as forwarded, so that it is not forwarded again.
+
+Its value is the name of the forwarding node.
+"""
 
 CONNECT_TIMEOUT_S = 1.5
 UNACKNOWLEDGED_MS = 1300
 """How long sent data may stay unacknowledged before a connection counts as dead, in milliseconds.
 
-This detects a node that lost power while the connection was open. The request is then tried once more, and
-fails after another ``CONNECT_TIMEOUT_S``: within 3 s in total. Waiting for the response to time out would
-take two minutes.
+This detects a node that lost power while the connection was open. aiohttp may then retry the request once,
+which fails after ``CONNECT_TIMEOUT_S``. So the client gets an error within 3 s. Without this limit, it would
+wait two minutes for the response to time out.
 """
 KEPT_S = 2.0
 """Seconds for which an idle connection to another node is kept. This must be shorter than a reboot.
 
-A node that loses power does not close its connections, and resets them after its reboot. The sender can't
-tell from a reset whether its request arrived, and some requests must not be repeated.
+A node that loses power does not close its connections. If such a connection were reused after the node's
+reboot, the node would reset it. The sender could not tell whether its request had arrived, and some requests
+must not be repeated.
 """
 ANSWER_TIMEOUT_S = 120.0
 PORT = 8006
@@ -100,7 +104,10 @@ class DaemonForwarder:
 
 
 class NodeForwarder:
-    """Forwards requests to port 8006 of other nodes, whose certificates have the name ``N.nodes.kvorum``."""
+    """Forwards requests to port 8006 of other nodes.
+
+    A node's certificate must contain the name ``NODE.nodes.kvorum``.
+    """
 
     def __init__(self, store: Store, client_context: Callable[[], SSLContext], port: int = PORT) -> None:
         self._store = store
@@ -114,8 +121,8 @@ class NodeForwarder:
     ) -> web.StreamResponse:
         """Forward a request to ``node`` with the additional headers ``own``.
 
-        Raises ``Unreachable`` (595) within 3 s after the node has died, even if the request was already in
-        progress. Raises ``DeadlineExceeded`` (596), or ``KvorumError`` for an unknown node.
+        If the node dies, raises ``Unreachable`` (595) within 3 s, even in the middle of the request. Raises
+        ``DeadlineExceeded`` (596) if the node answers too slowly, and ``KvorumError`` if the node is unknown.
         """
         base, where = self.address(node)
         relay = _pass_on if wanted(request) else _relay
@@ -135,7 +142,7 @@ class NodeForwarder:
             raise Unreachable(f"node '{node}' ({where}) did not complete its answer: {error}") from None
         except Unreachable as error:
             if request.transport is None or request.transport.is_closing():
-                raise ConnectionResetError(str(error)) from None  # the answer had begun
+                raise ConnectionResetError(str(error)) from None  # too late to send an error response
             raise
 
     async def _probe(self, node: str) -> None:
@@ -269,8 +276,8 @@ async def _relay(
 def _end_to_end(headers: CIMultiDictProxy[str], added: Mapping[str, str]) -> CIMultiDict[str]:
     """Returns the request's headers without the hop-by-hop headers (RFC 9110, 7.6.1).
 
-    Repeated headers keep their order, so that both servers pick the same value. The headers in ``added``
-    replace the client's headers of the same name.
+    Repeated headers keep their order, so that the next server picks the same value as this one. The headers
+    in ``added`` replace the client's headers of the same name.
     """
     named = {name.strip().lower() for name in headers.get(hdrs.CONNECTION, "").split(",")}
     passed = CIMultiDict(
@@ -292,7 +299,7 @@ async def _pass_on(
     ssl: SSLContext | bool = True,
     server_hostname: str | None = None,
 ) -> web.StreamResponse:
-    """Open the same websocket at another server, and forward messages until one side closes."""
+    """Forward a websocket request to the server at ``base``, and relay messages until one side closes."""
     from yarl import URL
 
     headers = CIMultiDict(
@@ -311,7 +318,7 @@ async def _pass_on(
                 max_msg_size=MAX_MESSAGE_BYTES,
             )
         except aiohttp.WSServerHandshakeError:
-            # The answer to the same request without a websocket contains the reason for the refusal.
+            # Repeat the request without the websocket upgrade, to get the reason for the refusal.
             return await _relay(session, request, base, added, ssl=ssl, server_hostname=server_hostname)
         async with there:
             here = opening(request)

@@ -16,7 +16,7 @@ from kvorum.store import Store
 
 @asynccontextmanager
 async def running(store: Store, paths: Paths) -> AsyncIterator[None]:
-    """Run the LRM, which renews this node's lease and feeds its watchdog, while the context is open.
+    """Run the LRM while the context is open. The LRM renews this node's lease and feeds its watchdog.
 
     If the LRM fails, the daemon exits and leaves the watchdog armed. systemd restarts the daemon, and the new
     process takes over as if the old one had been killed.

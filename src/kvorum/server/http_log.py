@@ -14,7 +14,10 @@ from aiohttp.http_exceptions import HttpProcessingError
 
 LINES = 10
 PERIOD_S = 60.0
-"""The period in which at most ``LINES`` lines are logged. The next line reports how many were skipped."""
+"""The period of the rate limit, in seconds. At most ``LINES`` lines are logged in each period.
+
+The first line after the period reports how many lines were skipped.
+"""
 _TEXT_CHARACTERS = 120
 
 

@@ -70,7 +70,7 @@ def _bound_path(path: Path) -> socket.socket:
 
 @asynccontextmanager
 async def on_port(handler: Handler, port: int, context: SSLContext, address: str = "") -> AsyncIterator[None]:
-    """Serve TLS on a port of one address, or of all IPv6 and IPv4 addresses.
+    """Serve HTTPS on ``address`` and ``port``. An empty ``address`` means all IPv6 and IPv4 addresses.
 
     Raises ``PortTaken``.
     """
@@ -99,7 +99,7 @@ def _bound(port: int, address: str) -> socket.socket:
 @asynccontextmanager
 async def _serving(handler: Handler, sock: socket.socket, context: SSLContext | None) -> AsyncIterator[None]:
     server = Server(handler, access_log=None, keepalive_timeout=KEEPALIVE_S, logger=http_log.logger)
-    # aiohttp waits for this time twice: before and after it tells the handlers that no more data will come.
+    # Halve the timeout, because aiohttp waits twice: before and after it ends the handlers' input.
     runner = web.ServerRunner(server, handle_signals=False, shutdown_timeout=CLOSING_S / 2)
     await runner.setup()
     try:

@@ -1,8 +1,8 @@
 """Distinguishes a slow node from a dead one while a request to it is in progress.
 
-HTTP/1.1 has no ping, and the kernel acknowledges TCP data even for a process that hangs. So new TLS
-connections are opened repeatedly while the request is waiting: only a working pveproxy completes the
-handshake. Requests to the same node share these connections.
+HTTP/1.1 has no ping, and the kernel acknowledges TCP data even for a process that hangs. So while a request
+waits, this module repeatedly opens a TLS test connection to the node. Only a working pveproxy completes the
+handshake. One series of test connections serves all requests to the same node.
 """
 
 from __future__ import annotations
@@ -17,7 +17,10 @@ from kvorum.core.errors import KvorumError, Unreachable
 PATIENCE_S = 1.0
 """Seconds before the first test connection, and between two of them."""
 PROBE_S = 1.4
-"""The timeout of a test connection, in seconds. Together with ``PATIENCE_S``, it stays below 3 s."""
+"""The timeout of a test connection, in seconds.
+
+``PATIENCE_S + PROBE_S`` must stay below 3 s, the time within which a dead node is to be detected.
+"""
 
 Probe = Callable[[str], Awaitable[None]]
 """A function that opens a test connection to a node.
@@ -28,14 +31,14 @@ It returns if the node is alive. For a dead node, it raises ``OSError`` or hangs
 
 @dataclass(slots=True)
 class _Watched:
-    """A node that requests are waiting for."""
+    """The requests that are waiting for one node's answer, and the task that probes this node."""
 
     waiting: set[asyncio.Timeout] = field(default_factory=set)
     probing: asyncio.Task[None] | None = None
 
 
 class LivenessProbe:
-    """Watches the nodes that requests are waiting for. ``probe`` opens one test connection."""
+    """Checks that a node is alive while requests wait for its answer. ``probe`` opens a test connection."""
 
     def __init__(self, probe: Probe) -> None:
         self._probe = probe
@@ -79,7 +82,11 @@ class LivenessProbe:
         watched.waiting.clear()
 
     async def _lives(self, node: str) -> bool:
-        """Returns whether the node is alive. A refused connection counts as alive: pveproxy is restarting."""
+        """Returns whether the node is alive.
+
+        A refused connection counts as alive, because it means that the node is up and its pveproxy is
+        restarting.
+        """
         try:
             async with asyncio.timeout(PROBE_S):
                 await self._probe(node)

@@ -1,4 +1,4 @@
-"""The addresses of the cluster's nodes, from the membership or else from corosync.conf."""
+"""Finds the addresses of the cluster's nodes in Corosync's membership, or else in corosync.conf."""
 
 from __future__ import annotations
 

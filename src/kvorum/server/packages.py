@@ -36,7 +36,7 @@ def methods() -> tuple[Method, ...]:
 
 @asynccontextmanager
 async def services(holder: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
-    """Start the services of every package, which register themselves in ``holder``."""
+    """Start the services of every package. Each service registers itself in ``holder``."""
     async with AsyncExitStack() as stack:
         for package in SERVICES:
             module = _import(f"kvorum.{package}.service")

@@ -1,6 +1,6 @@
 """Serves the web page's files, and ``index.html`` for all other paths.
 
-Browsers may cache files with a hash in their names forever.
+If a file has a content hash in its name, browsers may cache it forever.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Redirects plain HTTP requests to HTTPS, on the same port.
 
 OpenSSL recognises an HTTP request by its first five bytes (``SSL_R_HTTP_REQUEST``) and leaves the rest
-unread, so the redirect can be built from the request's path and host. Nothing else is ever sent without TLS.
+unread. This module takes the path and the host for the redirect from that rest. Nothing else is ever sent
+without TLS.
 """
 
 from __future__ import annotations
@@ -43,10 +44,10 @@ class Connection(ssl.SSLObject):
     answered = False
 
     def do_handshake(self) -> None:
-        """Like ``SSLObject.do_handshake``.
+        """Do the TLS handshake, or answer a plain HTTP request with a redirect.
 
-        If the client sent plain HTTP, the redirect is written as if it were handshake data. The handshake
-        then fails as soon as the client sends more data or disconnects.
+        The redirect is written as if it were handshake data. The handshake then fails as soon as the client
+        sends more data or disconnects.
         """
         if self.refused is None:
             try:
@@ -66,7 +67,7 @@ class Connection(ssl.SSLObject):
 
 
 def answer(rest: bytes) -> bytes:
-    """Returns the redirect to HTTPS for a plain HTTP request, or a 400 answer if it can't be parsed.
+    """Returns the redirect to HTTPS for a plain HTTP request, or a 400 response if the request is malformed.
 
     ``rest`` is the request without its first five bytes, which OpenSSL has consumed (``GET /`` for a GET).
     """

@@ -49,9 +49,10 @@ log = logging.getLogger(__name__)
 async def running(
     store: Store, paths: Paths, realms: Sequence[Realm] | None = None, port: int = PORT
 ) -> AsyncIterator[Services]:
-    """Run the services of all packages, and serve the socket. ``port`` is the other nodes' API port.
+    """Run pvedaemon while the context is open: start the services of all packages, and serve its socket.
 
-    At the end, tasks are cancelled and get time to clean up. VMs continue to run.
+    ``port`` is the API port of the other nodes. When the context exits, tasks are cancelled and get time to
+    clean up. VMs continue to run.
     """
     services = Services()
     authority = AccessAuthority(store)
@@ -103,7 +104,11 @@ async def _ensure_files(store: Store, paths: Paths) -> None:
 
 
 class DeferredTasks:
-    """Looks up the task runner only when a task starts, because it is created after the ``Caller``."""
+    """Starts tasks through the task runner, which it looks up anew for each task.
+
+    The ``Caller`` gets this stand-in, because the task runner does not exist yet when the ``Caller`` is
+    created.
+    """
 
     def __init__(self, services: Services) -> None:
         self._services = services

@@ -31,7 +31,7 @@ from kvorum.store import Store
 log = logging.getLogger(__name__)
 
 CERTIFICATE_TIMEOUT_S = 60.0
-"""Seconds for which the first start waits until pvedaemon has created this node's certificate."""
+"""How long pveproxy waits at startup for pvedaemon to create this node's certificate, in seconds."""
 
 
 @asynccontextmanager
@@ -83,7 +83,7 @@ async def listening_context(store: Store, certificates: Certificates) -> ssl.SSL
     try:
         async with asyncio.timeout(CERTIFICATE_TIMEOUT_S):
             while True:
-                change = asyncio.ensure_future(anext(changes))  # watch before looking, to miss nothing
+                change = asyncio.ensure_future(anext(changes))  # watch first, so no change is missed
                 await asyncio.sleep(0)
                 try:
                     return certificates.listening()

@@ -1,4 +1,7 @@
-"""Creates answers in the format that existing clients expect, with errors in the reason phrase."""
+"""Builds HTTP responses in the format that existing clients expect.
+
+An error's message appears both in the body and in the reason phrase of the status line.
+"""
 
 from __future__ import annotations
 
@@ -23,15 +26,15 @@ Clients compare it literally, so keep the spelling: no space, and ``UTF-8`` in u
 """
 
 PNG = "png"
-"""The format of answers that are pictures."""
+"""The response format for images, as in ``/api2/png/...``."""
 
 SPICE = "spiceconfig"
-"""The format of answers that are files for a remote viewer."""
+"""The response format for a SPICE viewer's settings file, as in ``/api2/spiceconfig/...``."""
 
 FORMATS = frozenset({"json", "extjs", PNG, SPICE})
 
 TEXT = "text"
-"""The format of answers that are plain text. It is only used for paths outside /api2."""
+"""The response format for plain text. It is only used for paths outside /api2."""
 
 REASON_BYTES = 1000
 
@@ -76,7 +79,10 @@ def result(value: object, flavour: str) -> web.StreamResponse:
 
 
 def _viewer_file(found: ViewerFile[Any]) -> web.Response:
-    """Returns a ``[virt-viewer]`` file, with one line per key (GLib's manual, "Key-value file parser")."""
+    """Returns a response with a ``[virt-viewer]`` settings file.
+
+    The file has one ``key=value`` line per setting (GLib's manual, "Key-value file parser").
+    """
     lines = "".join(f"{key}={value}\n" for key, value in found.shown.items())
     headers = _HEADERS.copy()
     headers["Content-Type"] = "application/x-virt-viewer; charset=UTF-8"

@@ -1,4 +1,4 @@
-"""``kvorum serve``: the store, pvedaemon and pveproxy in one process, for one node and any user."""
+"""Runs a single node in one process: the store, pvedaemon and pveproxy. It does not need root."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Websockets: opens them for clients, lets methods use them, and forwards their messages to other servers.
+"""Opens websockets for clients, and connects each to an API method or relays it to another server.
 
 Only the current message is buffered, so a slow receiver also slows down the sender.
 """
@@ -20,7 +20,10 @@ MAX_MESSAGE_BYTES = 4 << 20
 HEARTBEAT_S = 30.0
 """Seconds between pings. A client that does not answer within half of this time is disconnected."""
 ASK_S = 3.0
-"""Seconds between checks of the client's permissions. A revoked client loses its console within this time."""
+"""Seconds between checks of the client's permissions.
+
+If the permissions are revoked, the client's console is closed within this time.
+"""
 PROTOCOLS = ("binary",)
 REASON_BYTES = 120
 """The length to which a close reason is cut. RFC 6455, 5.5 allows at most 123 bytes."""
@@ -91,7 +94,10 @@ async def _ask(still: Callable[[], None]) -> None:
 
 
 async def exchange(here: web.WebSocketResponse, there: aiohttp.ClientWebSocketResponse) -> None:
-    """Forward messages both ways until one side closes, then pass its close code and reason on."""
+    """Forward messages both ways until one side closes.
+
+    The other side is then closed with the same close code and reason.
+    """
     await until_first(asyncio.create_task(_pass(here, there)), asyncio.create_task(_pass(there, here)))
 
 

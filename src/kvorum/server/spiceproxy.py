@@ -1,8 +1,8 @@
 """spiceproxy: serves SPICE clients on port 3128.
 
 systemd starts the daemon when the first client connects, and the daemon exits after some idle time. So it
-takes no memory on nodes where nobody uses SPICE. It is started as ``python -m kvorum.server.spiceproxy`` with
-the listening socket (spiceproxy.socket).
+takes no memory on nodes where nobody uses SPICE. systemd runs ``python -m kvorum.server.spiceproxy`` and
+passes it the listening socket (spiceproxy.socket).
 """
 
 from __future__ import annotations
@@ -54,9 +54,10 @@ class StoredCluster:
         return {name.lower(): address for name, address in listed_nodes(self._store).items()}.get(node)
 
     def context(self) -> ssl.SSLContext:
-        """Returns the TLS context with the node's own certificate, whose subject is in the viewer file.
+        """Returns the TLS context with the node's own certificate.
 
-        Raises ``KvorumError`` if the certificate is missing.
+        The viewer's settings file names this certificate's subject, so no other certificate would be
+        accepted. Raises ``KvorumError`` if the certificate is missing.
         """
         return self._certificates.node()
 

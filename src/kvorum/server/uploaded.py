@@ -1,7 +1,7 @@
 """Reads a body of ``multipart/form-data`` (RFC 7578) as it arrives: fields, then one file.
 
-The file must be the last part, so that its destination is known before its content arrives. The size and the
-number of fields are limited.
+The file must be the last part, so that its destination is known before its content arrives. The number of
+fields and the size of each field are limited.
 """
 
 from __future__ import annotations
@@ -29,7 +29,10 @@ _BROKEN = (ValueError, AssertionError, aiohttp.ClientPayloadError, aiohttp.http.
 
 
 class UploadedFile(Upload):
-    """An uploaded file, streamed after the form fields. The client may pause for at most ``timeout_s``."""
+    """An uploaded file that is streamed after the form fields.
+
+    The upload fails if the client sends nothing for ``timeout_s`` seconds.
+    """
 
     def __init__(self, reader: MultipartReader, part: BodyPartReader, timeout_s: float) -> None:
         self._reader = reader

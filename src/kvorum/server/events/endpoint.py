@@ -1,9 +1,10 @@
-"""Serves ``/api2/events``: all changes, or with ``task=UPID`` the log of that task.
+"""Serves ``/api2/events``, which streams all changes in the cluster, or one task's log (``task=UPID``).
 
-The streams have the format of browsers' EventSource (WHATWG HTML, 9.2). With ``Last-Event-ID``, a client
-continues where its last stream ended. If that is not possible, the stream begins with ``event: reset``. It
-ends with ``event: cut`` for a client that is too slow, and with ``event: expired`` for one whose ticket has
-expired. In both cases, the client may connect again.
+The streams consist of server-sent events (WHATWG HTML, 9.2). With ``Last-Event-ID``, a client continues where
+its last stream ended. If that is not possible, the stream begins with ``event: reset``.
+
+The server ends a stream with ``event: cut`` if the client is too slow, and with ``event: expired`` if the
+client's ticket has expired. In both cases, the client may connect again.
 """
 
 from __future__ import annotations
@@ -150,7 +151,7 @@ class Events:
         return any(self._authority.allowed(identity, right.path, name) for name in privileges)
 
     def _begin(self, last_id: str) -> tuple[bytes, int]:
-        """Returns the first event for a new client, and the position at which it starts."""
+        """Returns the first message for a new client, and the client's initial cursor in the ring buffer."""
         if last_id:
             try:
                 cursor = self._ring.cursor(last_id)

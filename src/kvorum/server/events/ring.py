@@ -1,8 +1,8 @@
-"""A ring buffer of the latest events, shared by all clients. Pure.
+"""Keeps the latest events in a ring buffer that all clients share. Pure.
 
 Each client has a cursor into the ring instead of its own queue, so a slow client uses no extra memory. If the
-events at its cursor were overwritten, the client is disconnected. The events that a user may see are filtered
-and concatenated once, and all streams of that user share the result.
+events at its cursor were overwritten, the client is disconnected. The events are filtered by permission and
+concatenated only once per user. All streams of that user share the result.
 """
 
 from __future__ import annotations
@@ -42,7 +42,10 @@ class _Entry:
 
 
 class Ring:
-    """A ring buffer of numbered events. ``epoch`` distinguishes its event ids from an earlier process's."""
+    """A ring buffer of numbered events.
+
+    Every event id begins with ``epoch``, so that ids from before a restart of the daemon are recognised.
+    """
 
     def __init__(self, epoch: str, most_events: int = MOST_EVENTS, most_bytes: int = MOST_BYTES) -> None:
         self._epoch = epoch
@@ -55,7 +58,7 @@ class Ring:
 
     @property
     def end(self) -> int:
-        """The number of the next event, which is the cursor of a client that has all events."""
+        """The number of the next event. A client that has read all events has its cursor here."""
         return self._first + len(self._entries)
 
     def add(self, name: str, data: bytes, right: Right) -> None:
@@ -72,7 +75,10 @@ class Ring:
         return f"{self._epoch}-{cursor}".encode()
 
     def cursor(self, last_id: str) -> int:
-        """Returns the cursor after the event ``last_id``. Raises ``Lagged`` if it was overwritten."""
+        """Returns the cursor after the event ``last_id``.
+
+        Raises ``Lagged`` if the id is unknown, or if events after it were overwritten.
+        """
         epoch, _, number = last_id.rpartition("-")
         if epoch != self._epoch or not (number.isascii() and number.isdigit() and len(number) < 20):
             raise Lagged("this node does not know the last event that you received; read all data again")
@@ -81,9 +87,10 @@ class Ring:
         return int(number)
 
     def take(self, cursor: int, viewer: str, allowed: Allowed) -> tuple[bytes, int]:
-        """Returns the events from ``cursor`` on that ``viewer`` may see, and the new cursor.
+        """Returns the next events that ``viewer`` may see, starting at ``cursor``, and the new cursor.
 
-        The events total at most about ``CHUNK_BYTES``. Raises ``Lagged`` if some of them were overwritten.
+        One call returns up to about ``CHUNK_BYTES`` of events. Raises ``Lagged`` if the event at ``cursor``
+        was overwritten.
         """
         if cursor < self._first:
             raise Lagged("this client reads too slowly and was disconnected; read all data again")

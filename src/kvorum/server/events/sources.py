@@ -1,13 +1,13 @@
-"""Creates events from changes in the store, from the membership, and from what nodes publish.
+"""Creates events from changes in the store, in the membership, and in the status that nodes publish.
 
     store     {path, version, gone}   a file of the configuration changed or was removed
     cluster   {name, quorate, ...}    the membership changed
     resource  a new or changed row of /cluster/resources; {id, gone: 1} for a removed one
     task      a new or changed row of /cluster/tasks
 
-The store sends no notification when a node publishes new values. So while there are clients, the rows are
-compared with their previous state every ``SAMPLE_S`` seconds, and right after any other change. Row changes
-that happen while there are no clients are sent to the next client.
+The store sends no notification when a node publishes a new status. So the resource and task rows are compared
+with their previous state every ``SAMPLE_S`` seconds, and right after any other change. This comparison pauses
+while no client is connected. The next client gets the rows that changed during the pause.
 """
 
 from __future__ import annotations
@@ -139,9 +139,10 @@ class Sources:
             self._told()
 
     def _compare_nodes(self) -> None:
-        """Add an event with the basic row (name and status) of each changed node. Every user may see these.
+        """Add an event for each node whose basic row (name and status) has changed.
 
-        ``_compare`` adds the full rows, which only users with Sys.Audit on the node receive.
+        Every user may see these events. ``_compare`` adds the full rows, which only users with Sys.Audit on
+        the node receive.
         """
         bare = self._rows.bare_nodes()
         for name, row in bare.items():

@@ -1,8 +1,9 @@
 """Connects SPICE clients to guests, through the node of the guest.
 
-A client sends a ticket as the host name of its CONNECT request. A ticket that no node of this cluster has
-signed is refused. A ticket for another node is forwarded to that node's proxy. So this is not an open proxy.
-The proxy of the guest's node terminates TLS and passes the channel to pvedaemon, which checks the password.
+A client sends a ticket as the host name of its CONNECT request. The proxy only accepts tickets signed by a
+node of this cluster, so it is not an open proxy. If the guest is on another node, the request is forwarded to
+that node's proxy. The proxy on the guest's node terminates TLS and passes the connection to pvedaemon, which
+checks the password.
 """
 
 from __future__ import annotations
@@ -43,12 +44,15 @@ log = logging.getLogger(__name__)
 MAX_CONNECTIONS = 512
 """The maximum number of connections. A client opens about ten: one for each channel."""
 HANDSHAKE_DEADLINE_S = 10.0
-"""Seconds to wait for the client's request header, for another node's answer, or for pvedaemon's."""
+"""Seconds to wait for a client's request header, or for an answer from another node or from pvedaemon."""
 TLS_DEADLINE_S = 10.0
 CONNECT_DEADLINE_S = 1.5
 CLOSING_S = 2.0
 KEEPALIVE_S = 60
-"""Idle seconds before TCP keep-alive probes begin. A client silent for twice as long is disconnected."""
+"""Idle seconds before TCP keep-alive probes begin.
+
+A client that answers no probe is disconnected after 120 s of silence.
+"""
 CHUNK_BYTES = 64 << 10
 
 
@@ -153,7 +157,11 @@ class SpiceProxy:
     async def _here(
         self, asked: Asked, ticket: SpiceTicket, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        """Terminate TLS and connect the channel to pvedaemon. Answer the client once pvedaemon accepts."""
+        """Connect the client to a guest on this node, through a websocket to pvedaemon.
+
+        The CONNECT request is only granted once pvedaemon has accepted the ticket. This proxy then terminates
+        the client's TLS.
+        """
         path = f"/api2/json/kvorum/nodes/{self._cluster.node}/qemu/{ticket.vmid}/spicesocket"
         url = f"http://pvedaemon{path}?ticket={quote(asked.ticket, safe='')}"
         if self._session is None:
@@ -179,7 +187,7 @@ class SpiceProxy:
     async def _there(
         self, asked: Asked, ticket: SpiceTicket, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        """Forward the request to the proxy of the guest's node. TLS then runs from end to end."""
+        """Forward the request to the proxy on the guest's node. The client's TLS passes through unchanged."""
         address = self._cluster.address(ticket.node)
         if address is None:
             raise Refused(502, f"no such cluster node '{ticket.node}'")
@@ -266,9 +274,9 @@ async def _both(*ways: Awaitable[None]) -> None:
 
 
 async def _said(answer: bytes, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Send the last answer and wait until the client closes.
+    """Send a final response, then discard the client's data until it closes the connection.
 
-    Closing with unread data would reset the connection before the client has read the answer.
+    Closing with unread data would reset the connection before the client has read the response.
     """
     with contextlib.suppress(OSError, TimeoutError):
         async with asyncio.timeout(CLOSING_S):
