@@ -1,1 +1,4 @@
-"""The command-line programs: thin clients that look a command up in a generated table and call pvedaemon."""
+"""Implements the command-line programs, such as ``qm`` and ``pvecm``.
+
+They are thin clients. Each looks up the user's command in a generated table, and calls pvedaemon.
+"""

@@ -1,4 +1,4 @@
-"""Converts the words of a command line to the parameters of a method. Pure.
+"""Converts the words of a command line to the parameters of an API method. Pure.
 
 - ``--name value``, ``-name value`` and ``--name=value`` are equivalent.
 - A boolean may stand alone, or have the value 0 or 1 (on, off, yes, no, true, false).
@@ -7,9 +7,10 @@
 - An option may be shortened to any unique prefix, and letter case does not matter.
 - A positional argument may also be given as an option.
 - ``--password`` without a value asks for the password.
-- A typographic dash before an option's name counts as ``--``, because web pages turn ``--`` into one.
+- A typographic dash before an option's name counts as ``--``. Users copy commands from web pages, which
+  often turn ``--`` into such a dash.
 
-The values are not validated here: the daemon does that for all clients.
+The values are not validated here, because the daemon does that for all clients.
 """
 
 from __future__ import annotations
@@ -79,9 +80,11 @@ class Given:
 
 
 def parse(entry: Entry, words: list[str], defaults: Mapping[str, str] | None = None) -> Given:
-    """Parse the words of a command. ``defaults`` fill missing placeholders in the path (``node``).
+    """Parse the arguments and options of a command.
 
-    Raises ``UsageFailure`` for unknown options, missing values, and a wrong number of arguments.
+    ``defaults`` has values for placeholders in the method's path, such as ``{node}``. They apply if the user
+    gave no value. Raises ``UsageFailure`` for unknown options, missing values, and a wrong number of
+    arguments.
     """
     given = read_words(entry.method, words, entry.name)
     _take_positions(entry, given)
@@ -127,7 +130,7 @@ def _is_option(method: MethodEntry, word: str) -> bool:
 
 
 def _is_known(method: MethodEntry, word: str) -> bool:
-    """Returns whether a word names one of the method's options or a common option, rather than a value."""
+    """Returns whether a word is a known option, either of this method or of all commands."""
     name = word.lstrip("-").partition("=")[0]
     return word.startswith("-") and (name in _COMMON or method.parameter(name) is not None)
 
@@ -151,9 +154,10 @@ def _full_name(method: MethodEntry, name: str, about: str) -> str:
 
 
 def _value(method: MethodEntry, name: str, rest: list[str], about: str) -> str:
-    """Take the value of an option from the next words. A boolean without a value is 1.
+    """Remove the value of an option from the front of ``rest``, and return it.
 
-    Some methods take options that the table does not list. Such an option is a boolean if no value follows.
+    If the user gave no value, the result is "1" for a boolean and ``TYPED`` for a password. Some methods also
+    accept options that are not in the table of commands. Without a value, those count as booleans too.
     """
     parameter = method.parameter(name)
     if parameter is not None and parameter.type == "boolean":
@@ -173,7 +177,11 @@ def _value(method: MethodEntry, name: str, rest: list[str], about: str) -> str:
 
 
 def _put(given: Given, parameter: Parameter, name: str, value: str) -> None:
-    """Store the value of an option. A repeated option appends to a list, and replaces any other value."""
+    """Store the value of an option.
+
+    If an option is repeated, the new value is appended for a list or an array. For all other types, it
+    replaces the earlier value.
+    """
     if parameter.type == "boolean":
         value = "1" if value.lower() in _TRUE else "0" if value.lower() in _FALSE else value
     present = given.parameters.get(name)
@@ -210,7 +218,10 @@ def _present(
 
 
 def _take_positions(entry: Entry, given: Given) -> None:
-    """Assign the positional words in order to the arguments that were not given as options."""
+    """Assign the positional words to the command's arguments, in order.
+
+    An argument is skipped if the user has already given it as an option.
+    """
     words = given.positions
     by_option = [a.removesuffix("...") for a in entry.arguments if a.removesuffix("...") in given.parameters]
     arguments = [a for a in entry.arguments if a.removesuffix("...") not in by_option]

@@ -18,9 +18,12 @@ class NotConfirmed(CommandFailure):
 
 
 def missing_answers(method: MethodEntry, given: Given, read: Read | None = None) -> dict[str, str]:
-    """Prompt for every missing parameter that declares a prompt (``ask``).
+    """Prompt the user for missing parameters, such as a password, and return the answers by name.
 
-    An optional parameter is asked for only if it lists alternatives (``unless``) and none of them was given.
+    Only parameters that declare a question (``Parameter.ask``) are asked for. If a parameter lists
+    alternatives (``Parameter.unless``), it is asked for when all of them are missing too. If it lists none,
+    it is asked for when it is required.
+
     Raises ``UsageFailure`` if the input has ended, or if a password and its repetition differ.
     """
     wanted = [p for p in method.parameters.values() if p.ask and p.name not in given and _lacking(p, given)]
@@ -30,10 +33,13 @@ def missing_answers(method: MethodEntry, given: Given, read: Read | None = None)
 def confirmed_values(
     method: MethodEntry, given: Given, client: Client, read: Read | None = None
 ) -> dict[str, str]:
-    """Fetch a value for each missing parameter that declares ``confirm``, and ask the user to accept it.
+    """Propose values for missing parameters, such as a fingerprint, and ask the user to accept each one.
 
-    Without a terminal, nothing is fetched, and the method reports the missing parameter. Raises
-    ``NotConfirmed`` if the user declines, and the errors of ``Client.call``.
+    This applies to parameters that declare ``confirm``. The proposed values come from the API, and the
+    accepted ones are returned by name. Without a terminal, nothing is proposed, and the API method later
+    reports that the parameter is missing.
+
+    Raises ``NotConfirmed`` if the user declines. Errors of ``Client.call`` propagate.
     """
     found: dict[str, str] = {}
     for parameter in method.parameters.values():

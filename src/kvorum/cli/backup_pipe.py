@@ -1,4 +1,4 @@
-"""``vzdump --stdout`` and ``qmrestore -``: pass a backup through a pipe, by way of a temporary file."""
+"""Passes a backup through a pipe for ``vzdump --stdout`` and ``qmrestore -``, using a temporary file."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ def read_backup(parameters: Parameters) -> Iterator[dict[str, str | list[str]]]:
 def write_backup(parameters: Parameters, run: Callable[[Parameters], int]) -> int:
     """Call ``run`` to back up one guest to a temporary folder, then copy the archive to standard output.
 
-    Returns the exit status. Raises ``UsageFailure`` unless exactly one VM is given and stdout is redirected,
-    and ``CommandFailure`` if no backup was made.
+    Returns the exit status. The parameters must name exactly one VM, and standard output must be redirected,
+    or else ``UsageFailure`` is raised. Raises ``CommandFailure`` if no backup was made.
     """
     others = {name: value for name, value in parameters.items() if name not in ("stdout", "storage")}
     vmids = parameters.get("vmid", ())

@@ -1,7 +1,7 @@
-"""An HTTP/1.1 client for pvedaemon's unix socket. It only uses the standard library's socket and json.
+"""Calls pvedaemon over its unix socket with HTTP/1.1, using only the standard library's socket and json.
 
 A command runs for milliseconds, so each call uses its own connection with ``Connection: close`` (RFC 9112).
-The socket identifies the caller (SO_PEERCRED), so root needs no ticket here.
+The socket identifies the caller (SO_PEERCRED), so root needs no login ticket here.
 """
 
 from __future__ import annotations
@@ -44,12 +44,13 @@ class Client:
         self._timeout_s = timeout_s
 
     def call(self, verb: str, path: str, parameters: Mapping[str, Value] | None = None) -> object:
-        """Call ``verb path`` (percent-encoded, without ``/api2/json``) and return the answer's ``data``.
+        """Send a request to the API, and return the ``data`` field of the answer.
 
-        Raises ``CallRefused`` with the API's error, and ``DaemonSilent`` if there is no complete answer.
+        ``path`` must be percent-encoded, and omits the prefix ``/api2/json``. Raises ``CallRefused`` if the
+        API answers with an error, and ``DaemonSilent`` if there is no complete answer.
         """
         text = form(parameters or {})
-        # Other requests have their parameters in the body, because logs contain URLs and no bodies.
+        # Only GET has its parameters in the URL, because URLs end up in logs and bodies don't.
         in_url = verb == "GET"
         target = f"/api2/json{path}" + (f"?{text}" if in_url and text else "")
         body = b"" if in_url else text.encode()
@@ -96,9 +97,9 @@ class Client:
 
 
 def _split(answer: bytes, path: Path) -> tuple[int, str, bytes]:
-    """Returns the status, reason phrase and complete body.
+    """Returns the status code, the reason phrase and the body of an HTTP response.
 
-    Raises ``DaemonSilent`` if the body is incomplete.
+    Raises ``DaemonSilent`` if the response is incomplete.
     """
     head, blank, body = answer.partition(b"\r\n\r\n")
     lines = head.decode("utf-8", "replace").split("\r\n")

@@ -1,7 +1,7 @@
 """Generates the bash completion of every command from the table of commands. Pure.
 
-Guests, nodes, storages and files are completed from the node's /etc/pve, without calling a daemon. Paths of
-the API come from ``pvesh ls``.
+The generated script finds guests, nodes, storages and configuration files in the node's /etc/pve, without
+calling a daemon. It gets the paths of the API from ``pvesh ls``.
 """
 
 from __future__ import annotations
@@ -100,9 +100,10 @@ def script(table: Mapping[str, Any]) -> str:
 
 
 def _array(name: str, content: Mapping[str, str]) -> str:
-    """Returns a bash associative array. Keys and values come from the table and contain no quotes.
+    """Returns the bash code that declares an associative array.
 
-    The array is global (-g), since bash-completion reads the file inside a function.
+    Keys and values are not escaped, because they come from the table of commands and contain no quotes. The
+    array is global (-g), since bash-completion reads the file inside a function.
     """
     lines = "".join(f"    ['{key}']='{value}'\n" for key, value in sorted(content.items()))
     return f"declare -gA {name}=(\n{lines})\n"

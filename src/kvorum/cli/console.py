@@ -1,4 +1,8 @@
-"""Shows a guest's console in a terminal: ``qm terminal`` (Ctrl-O ends it) and ``qm vncproxy`` (raw bytes)."""
+"""Connects a guest's console to standard input and output, for ``qm terminal`` and ``qm vncproxy``.
+
+``qm terminal`` is an interactive session on the serial port. Ctrl-O ends the session. ``qm vncproxy`` passes
+raw bytes.
+"""
 
 from __future__ import annotations
 
@@ -17,11 +21,11 @@ _TAKEN = b"OK"
 
 
 def talk(daemon: Path, path: str, offer: object, escape: str = "") -> int:
-    """Connect a guest's console to standard input and output; returns the exit status.
+    """Connect a guest's console to standard input and output, and return the exit status.
 
     ``offer`` is the API's answer with the console's port and ticket. ``escape`` is the character that ends a
-    terminal session, such as ``^O``, or ``none``. Raises ``CommandFailure`` with the reason if the server
-    closes the connection with an error.
+    terminal session, such as ``^O``, or ``none``. If the server closes the connection with an error,
+    ``CommandFailure`` is raised with the server's reason.
     """
     if not isinstance(offer, dict):
         raise CommandFailure("pvedaemon returned no console")
@@ -68,7 +72,7 @@ def framed(keys: bytes) -> bytes:
 
 
 def _once_taken(console: WebSocketClient) -> bytes:
-    """Wait until the console is connected; returns its output so far."""
+    """Wait until the server confirms the connection with ``OK``, and return any output that followed."""
     said = b""
     while len(said) < len(_TAKEN):
         messages = console.receive()

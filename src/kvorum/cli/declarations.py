@@ -1,6 +1,7 @@
-"""Generates the table of commands from the declared methods. Commands never import this module.
+"""Generates the table of commands from the declared API methods.
 
-Pure, except for importing the ``methods`` modules of all packages. The output is deterministic.
+The command-line programs never import this module. It is pure, except that it imports the ``methods`` modules
+of all packages. The output is deterministic.
 """
 
 from __future__ import annotations
@@ -207,7 +208,10 @@ def fold_families(parameters: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _columns(result: Any) -> list[str]:
-    """Returns the declared columns of a result that is a list of objects, else an empty list."""
+    """Returns the column names for a method's result type.
+
+    Only a list of objects has columns. For other types, the returned list is empty.
+    """
     if typing.get_origin(result) is not list:
         return []
     (row,) = typing.get_args(result)

@@ -18,7 +18,10 @@ class CommandFailure(Exception):
 
 
 class UsageFailure(CommandFailure):
-    """The arguments are invalid. ``about`` is the command whose usage is shown, if it was recognised."""
+    """The arguments are invalid.
+
+    ``about`` names the command whose usage is printed. It is empty if the command was not recognised.
+    """
 
     def __init__(self, text: str, about: str = "") -> None:
         super().__init__(text)

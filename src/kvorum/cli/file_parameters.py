@@ -1,6 +1,7 @@
-"""Converts parameters that name local files.
+"""Converts parameters that name local files, so that the daemon can use them.
 
-The daemon does not share the command's working directory, so each path must be absolute.
+Paths are made absolute, because the daemon does not share the command's working directory. For some
+parameters, the file is read and its content is sent instead.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ _IMPORT = re.compile(r"(?<![^,])import-from=(?P<source>[^,]+)")
 
 
 def contents(program: str, parameters: Mapping[str, str | list[str]]) -> dict[str, str | list[str]]:
-    """Returns the parameters for the daemon, with absolute paths or the contents of files.
+    """Returns the parameters with each file name replaced by its absolute path or by the file's content.
 
     Raises ``UsageFailure`` if a file can't be read.
     """

@@ -1,8 +1,10 @@
 """Follows a task in the foreground: prints its log, and returns its result as the exit status.
 
-The daemon runs the task, so a lost terminal does not stop it. The first Ctrl-C asks the daemon to stop the
-task. The second one leaves it running. The daemon streams the lines and the progress. If there is no stream
-(the daemon restarts, or the task's node has an older version), the log is polled.
+The task runs in the daemon, so it continues if the terminal is closed. The first Ctrl-C asks the daemon to
+stop the task. A second Ctrl-C ends the command and leaves the task running.
+
+The daemon normally streams the log lines and the progress. No stream is available while the daemon restarts,
+or if the task's node runs an older version. In those cases, the log is polled.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ from kvorum.cli.stream import NoStream, task_events
 FIRST_PAUSE_S = 0.02
 LONGEST_PAUSE_S = 0.5
 DAEMON_RESTART_S = 30.0
-"""Seconds for which the daemon may be unreachable (for an upgrade or a join) before the command gives up."""
+"""Seconds that the command waits for an unreachable daemon. The daemon restarts at an upgrade or a join."""
 LINES_A_CALL = 500
 
 OK, FAILED, LEFT = 0, 255, 130
@@ -47,11 +49,12 @@ def follow(
     lines: TextIO | None = None,
     pause: Callable[[float], None] = time.sleep,
 ) -> int:
-    """Print the lines of a task to stdout, or to ``lines``, and return the exit status.
+    """Print a task's log until the task ends, and return the exit status.
 
-    With ``quiet``, only errors are printed, to stderr. The status is 0 if the task succeeded (with or without
-    warnings), 255 if it failed, and 130 if the user left it running. Raises ``DaemonSilent`` if the daemon is
-    unreachable for longer than ``DAEMON_RESTART_S``.
+    The log goes to the stream ``lines``, by default stdout. With ``quiet``, only errors are printed, to
+    stderr. The status is 0 if the task succeeded (with or without warnings), 255 if it failed, and 130 if the
+    user left it running. Raises ``DaemonSilent`` if the daemon is unreachable for longer than
+    ``DAEMON_RESTART_S``.
     """
     watched = _Watched(client, upid, pause, lines or sys.stdout)
     with _bar() as bar:
@@ -170,7 +173,10 @@ class _Watched:
 
 @contextmanager
 def _bar() -> Iterator[Bar]:
-    """Yields a progress bar on a terminal, else a dummy. rich is imported when the first progress arrives."""
+    """Yields a progress bar, or a dummy if the output is not a terminal.
+
+    The library ``rich`` is not imported until the task first reports progress.
+    """
     if not (sys.stdout.isatty() and sys.stderr.isatty()):
         yield _NoBar()
         return
@@ -182,7 +188,7 @@ def _bar() -> Iterator[Bar]:
 
 
 class _TerminalBar:
-    """A progress bar on stderr, drawn by rich below the lines on stdout."""
+    """A progress bar on stdout, which the library ``rich`` draws below the task's log lines."""
 
     def __init__(self) -> None:
         self._close: Callable[[], None] = lambda: None

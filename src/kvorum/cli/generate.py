@@ -1,7 +1,8 @@
-"""``python -m kvorum.cli.generate`` writes all files that are generated from the declared methods.
+"""Writes all files that are generated from the declared API methods: ``python -m kvorum.cli.generate``.
 
-These are commands.json, the bash completion, the OpenAPI document, and in a repository also docs/api and
-docs/reference/commands.md. With ``--check``, it only reports the files that are out of date.
+The files are commands.json, the bash completion and the OpenAPI document. In a checkout of the repository,
+docs/api and docs/reference/commands.md are written too. With ``--check``, nothing is written, and the files
+that are out of date are listed.
 """
 
 from __future__ import annotations
@@ -39,7 +40,10 @@ def texts() -> dict[Path, str]:
 
 
 def main(argv: Sequence[str]) -> int:
-    """Write the files that differ. With ``--check``, print their names instead and return 1."""
+    """Write the generated files that are out of date.
+
+    With ``--check``, only print their names, and return 1 if there are any.
+    """
     stale = [
         (path, text) for path, text in texts().items() if not path.exists() or path.read_text("utf-8") != text
     ]

@@ -1,8 +1,8 @@
-"""Commands that a local function implements, instead of a single call of the API.
+"""Lists the commands that run a function in the CLI process, instead of making a single API call.
 
 Some of them, such as ``pvecm status``, must work without pvedaemon. Each function returns the command's whole
-output, and is imported only when it is called. In the table of commands, the method of such a command has the
-verb ``LOCAL`` and the path ``module:function``.
+output, and is imported only when it is called. In the table of commands, a local command appears as a method
+with the verb ``LOCAL`` and the path ``module:function``.
 """
 
 from __future__ import annotations

@@ -1,8 +1,10 @@
-"""The entry point of every command: ``/usr/sbin/qm`` and the others call ``main`` with their own names.
+"""Provides the entry point of every command. ``/usr/sbin/qm`` and the others call ``main`` with their name.
 
-Most commands are one request to pvedaemon. ``commands.json`` (``table``) says which method each one calls.
-The exit status is 0 for success and 255 for errors. Ctrl-C gives 130, and ``pvesh`` gives 1 for a path
-without the requested method.
+Most commands are one request to pvedaemon. The file ``commands.json`` says which API method each one calls
+(see ``table``).
+
+The exit status is 0 for success, 255 for errors, and 130 after Ctrl-C. ``pvesh`` exits with 1 if the path
+does not have the requested method.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 
 ROOT_VARIABLE = "KVORUM_ROOT"
-"""The environment variable that points commands at the directory of a ``kvorum serve``."""
+"""The environment variable that makes commands talk to ``kvorum serve``. It names that server's directory."""
 
 
 def main(prog: str | None = None, argv: Sequence[str] | None = None) -> int:
@@ -59,12 +61,12 @@ def main(prog: str | None = None, argv: Sequence[str] | None = None) -> int:
         if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EFBIG):
             raise
         print(f"can't write the output: {error.strerror}", file=sys.stderr)
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # for what is still in the buffer
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # discards the buffered output
         return CommandFailure.exit_status
 
 
 def places() -> Paths:
-    """Returns the node's file paths: those below ``KVORUM_ROOT`` if that is set, else the system's."""
+    """Returns the node's file paths. They are below ``KVORUM_ROOT`` if that variable is set."""
     root = os.environ.get(ROOT_VARIABLE)
     return Paths.under(Path(root)) if root else Paths.system()
 

@@ -33,7 +33,8 @@ _KVORUM_STATUS = {
 class Command:
     """A command: its usage in one line, what it does, and its options.
 
-    ``options`` maps an option or argument with its type, such as ``--name <string>``, to its description.
+    ``options`` maps each option or argument to its description. An option's key includes its type, as in
+    ``--name <string>``.
     """
 
     usage: str
@@ -42,10 +43,10 @@ class Command:
 
 
 def pages(table: Table, version: str, kvorum: Sequence[Command]) -> dict[str, str]:
-    """Maps each program's name to its man page.
+    """Returns the man page of each program, by the program's name.
 
-    The argument ``kvorum`` lists the commands of the program ``kvorum``, which are not in the table
-    (``lab.manual``).
+    The commands of the program ``kvorum`` are not in the table, so the caller passes them in the argument
+    ``kvorum``. They come from ``lab.manual``.
     """
     return {
         name: page(name, program, kvorum if name == "kvorum" else commands(table, name), version)
@@ -133,6 +134,9 @@ def _paragraphs(text: str) -> list[str]:
 
 
 def _escaped(text: str) -> str:
-    """Escapes a text so that roff prints it literally. A line must not start with a dot or an apostrophe."""
+    """Returns a text escaped so that roff prints it literally.
+
+    A leading dot or apostrophe is escaped too, because roff would read the line as a request.
+    """
     text = text.replace("\\", "\\e").replace("-", "\\-")
     return f"\\&{text}" if text.startswith((".", "'")) else text

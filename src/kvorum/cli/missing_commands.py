@@ -1,4 +1,4 @@
-"""Documented Proxmox VE commands that Kvorum lacks, each with a message that says what to use instead."""
+"""Lists documented Proxmox VE commands that Kvorum lacks. A message for each says what to use instead."""
 
 from __future__ import annotations
 
@@ -57,6 +57,6 @@ SENTENCES: Mapping[str, str] = {
 
 
 def sentence(program: str, words: Sequence[str]) -> str:
-    """Returns the message for the unsupported command that ``words`` begin with, or "" for other commands."""
+    """Returns the message for an unsupported command, or "" if ``words`` don't begin with one."""
     found = (SENTENCES.get(" ".join([program, *words[:depth]])) for depth in (1, 2))
     return next((text for text in found if text), "")

@@ -13,10 +13,10 @@ _LEAVE = frozenset(("quit", "q", "exit"))
 
 
 def talk(vmid: str, command: str = "") -> str:
-    """Run a monitor command and return its output. Without ``command``, run each line of standard input.
+    """Run a command in QEMU's human monitor, and return its output.
 
-    Reading ends at EOF or ``quit``. Raises ``CallRefused`` if the guest is not running, or if the API refuses
-    ``command``.
+    Without ``command``, run each line of standard input and print the answers, until EOF or ``quit``. Raises
+    ``CallRefused`` if the guest is not running, or if the API refuses ``command``.
     """
     if not vmid.isdigit():
         raise UsageFailure(f"400 Parameter verification failed.\nvmid: '{vmid}' is not a whole number")

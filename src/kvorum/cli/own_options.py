@@ -92,7 +92,8 @@ _CONVERTERS: Mapping[str, Callable[[Table, Entry, Given], Entry]] = {
 def converted(table: Table, entry: Entry, given: Given) -> Entry:
     """Translate the command-line-only options in ``given`` to API parameters, in place.
 
-    Returns the command's entry. Its method may be another one than in ``entry``, as with ``--dry-run``.
+    Returns the entry of the command to run. An option can change the entry's API method. For example, ``pvesm
+    prune-backups --dry-run`` sends a GET, which only lists what would be removed.
     """
     name = f"{entry.program} {entry.name}"
     for option, why in _WITHOUT_EFFECT.get(name, {}).items():

@@ -8,9 +8,10 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True, slots=True)
 class Program:
-    """The man page texts of one program. ``manual`` is the page of the documentation that covers its subject.
+    """The texts for one program's man page.
 
-    ``summary`` is the line for whatis(1). ``files`` maps paths to their descriptions.
+    ``summary`` is the line for whatis(1). ``manual`` names the page in docs/ with more on the subject.
+    ``files`` maps paths to their descriptions.
     """
 
     summary: str

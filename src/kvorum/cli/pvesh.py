@@ -1,4 +1,4 @@
-"""``pvesh``: calls any API method by its path: ``get|set|create|delete|ls|usage <path>``."""
+"""Implements ``pvesh``, which calls any API method by its path: ``get|set|create|delete|ls|usage <path>``."""
 
 from __future__ import annotations
 
@@ -47,10 +47,10 @@ def segments(path: str) -> list[str]:
 
 
 def resolve(table: Table, verb: str, path: str) -> tuple[MethodEntry, dict[str, str]] | None:
-    """Returns the method for ``verb path`` and the values of its placeholders.
+    """Returns the method for ``verb path`` and the values of its placeholders, or ``None`` if there is none.
 
-    A literal path segment has priority over a placeholder: ``/cluster/ha/status/current`` is not a resource
-    named "current".
+    If several methods match, a literal path segment wins over a placeholder. For example, in
+    ``/cluster/ha/status/current``, "current" is not taken as the name of a resource.
     """
     wanted, best = segments(path), None
     for found_verb, template in table.templates():
@@ -83,10 +83,10 @@ def _bind(template: list[str], parts: list[str]) -> dict[str, str] | None:
 def call(
     table: Table, client: Client, command: str, words: list[str], node: str
 ) -> tuple[MethodEntry, object, Presentation]:
-    """Run ``get``, ``set``, ``create`` or ``delete``; returns the method, its answer and the format.
+    """Run ``pvesh get``, ``set``, ``create`` or ``delete``.
 
-    Raises ``NoSuchHandler`` for a path without such a method, ``UsageFailure``, and the errors of
-    ``Client.call``.
+    Returns the API method, its answer and the output settings. Raises ``NoSuchHandler`` if the path has no
+    method for the command, and ``UsageFailure`` for invalid arguments. Errors of ``Client.call`` propagate.
     """
     if not words or words[0].startswith("-"):
         raise UsageFailure("400 not enough arguments", command)
@@ -142,7 +142,10 @@ def listing(table: Table, client: Client, path: str) -> str:
 
 
 _LISTED_AS = {"volume": "volid"}
-"""Maps a placeholder to the field that holds its values in the parent path's listing, if the names differ."""
+"""Placeholders that have a different name in the API's listings.
+
+For example, ``pvesh ls`` finds the values of ``{volume}`` in the field ``volid``.
+"""
 
 
 def _instances(client: Client, path: str, key: str) -> list[str]:
@@ -161,10 +164,11 @@ def _instances(client: Client, path: str, key: str) -> list[str]:
 
 
 def usage(table: Table, words: list[str]) -> str:
-    """``pvesh usage``: one line for each method of a path, or only for the one in ``--command``.
+    """Returns the output of ``pvesh usage``, which has one line for each method of a path.
 
-    ``--verbose`` adds the meaning of the parameters, and ``--returns`` the JSON schema of the answer. Raises
-    ``UsageFailure`` for invalid arguments, and ``NoSuchHandler`` if there is no such method.
+    ``--verbose`` adds the descriptions of the parameters. ``--command`` selects one method, and implies
+    ``--verbose``. ``--returns`` adds the JSON schema of the answer. Raises ``UsageFailure`` for invalid
+    arguments, and ``NoSuchHandler`` if no method matches.
     """
     asked = read_words(_USAGE, words, "usage")
     if len(asked.positions) != 1:

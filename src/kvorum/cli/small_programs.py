@@ -1,7 +1,7 @@
-"""Programs that are not in the table of commands: ``pveversion``, ``pvereport`` and ``pct``.
+"""Implements the programs that are not in the table of commands: ``pveversion``, ``pvereport`` and ``pct``.
 
-Existing scripts often begin by calling ``pveversion`` or ``pvereport``, and call ``pct list`` along with ``qm
-list``.
+Existing scripts need them. Such scripts often begin by calling ``pveversion`` or ``pvereport``. Many also
+call ``pct list`` along with ``qm list``.
 """
 
 from __future__ import annotations
@@ -13,7 +13,10 @@ from kvorum.cli.failures import CommandFailure, UsageFailure
 
 
 def _version(words: Sequence[str], client: Client, node: str) -> str:
-    """Returns the output of ``pveversion``: the compatible API version, in the format that scripts parse."""
+    """Returns the output of ``pveversion``, in the format that scripts parse.
+
+    It names the version of the Proxmox VE API that Kvorum is compatible with.
+    """
     import platform
 
     from kvorum.node.report import packages
@@ -35,7 +38,10 @@ def _report(words: Sequence[str], client: Client, node: str) -> str:
 
 
 def _containers(words: Sequence[str], client: Client, node: str) -> str:
-    """Returns an empty list of containers. Raises ``CommandFailure`` for any other command."""
+    """Returns the output of ``pct list``, which is empty because Kvorum has no containers.
+
+    Raises ``CommandFailure`` for any other ``pct`` command.
+    """
     if words == ["list"]:
         return ""
     raise CommandFailure("Kvorum has no containers, only virtual machines: see 'qm help'.")

@@ -51,7 +51,10 @@ def task_events(path: Path, upid: str, shown: int) -> Iterator[Event]:
 
 
 def _body(answer: BinaryIO) -> Iterator[bytes]:
-    """Yields the pieces of an answer's body. Raises ``NoStream`` for an error or an incomplete body."""
+    """Yields the pieces of an HTTP response's body.
+
+    Raises ``NoStream`` if the status is not 200, and ``ValueError`` if a chunked body breaks off.
+    """
     code = answer.readline(_MAX_LINE).split(b" ", 2)[1:2]
     chunked = False
     while (line := answer.readline(_MAX_LINE).strip().lower()) != b"":
@@ -72,7 +75,8 @@ def _body(answer: BinaryIO) -> Iterator[bytes]:
 def _events(pieces: Iterator[bytes]) -> Iterator[Event]:
     """Parse a server-sent event stream (WHATWG HTML, 9.2), and yield each event's name and data.
 
-    Comments, and events whose data is not a JSON object, are skipped. Invalid JSON raises ``ValueError``.
+    Comments are skipped, and so is an event whose data is not a JSON object. Invalid JSON raises
+    ``ValueError``.
     """
     rest = b""
     for piece in pieces:

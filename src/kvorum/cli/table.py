@@ -1,12 +1,12 @@
-"""The table of commands and methods from the generated file ``commands.json``; see ``generate``.
+"""Reads the table of commands and API methods from ``commands.json``, which ``generate`` writes.
 
     {"methods":  {"GET /nodes/{node}/qemu": {"summary", "parameters", "task", "columns"}},
      "commands": {"qm": {"list": {"method": "GET /nodes/{node}/qemu", "arguments", "output", "fixed",
                                    "options"}}},
      "aliases":  {"qm": {"importdisk": "disk import"}}}
 
-Only the entries that a command line needs are converted to objects, so that commands start quickly. For the
-same reason, no module that every command imports uses dataclasses, which would load ``inspect``.
+Commands must start quickly, so an entry is converted to an object only when a command line needs it. For the
+same reason, the modules that every command imports avoid ``dataclasses``, which would load ``inspect``.
 """
 
 from __future__ import annotations
@@ -26,10 +26,11 @@ FILE = Path(__file__).with_name("commands.json")
 class Confirm(NamedTuple):
     """Describes how to fetch a value, such as a fingerprint, and have the user confirm it.
 
-    The value is the result of ``method`` (``GET /path``), called with the parameters in ``given``. ``show``
-    is printed first, and may contain ``{value}`` and the given parameters as placeholders. ``ask`` is the
-    question. If the user answers yes, the parameter is set to ``accepted``: the fetched value, or a fixed
-    text.
+    - ``method`` is the API method (``GET /path``) that returns the value.
+    - ``given`` names the command's parameters that are passed to ``method``.
+    - ``show`` is printed before the question. Its placeholders are ``{value}`` and the command's parameters.
+    - ``ask`` is the question.
+    - ``accepted`` becomes the parameter's value if the user answers yes. It is ``{value}`` or a fixed text.
     """
 
     method: str
@@ -40,12 +41,13 @@ class Confirm(NamedTuple):
 
 
 class Parameter(NamedTuple):
-    """One parameter. ``type`` is string, integer, number, boolean or array.
+    """One parameter of an API method. ``type`` is string, integer, number, boolean or array.
 
-    - ``ask`` is the question for a missing value (a password), and ``ask_again`` the one to confirm it.
+    - ``ask`` is the prompt for a missing value, such as a password.
+    - ``ask_again`` is a second prompt, at which the user repeats the value.
     - ``confirm`` describes how to propose a value to a user at a terminal.
-    - ``unless`` lists parameters that replace this one. If one is given, nothing is asked or proposed.
-    - ``count`` is the size of a numbered family such as ``net[n]``, else 0.
+    - ``unless`` lists alternatives to this parameter. If one is given, nothing is asked or proposed.
+    - ``count`` is the size of a numbered family such as ``net[n]``, and 0 for other parameters.
     """
 
     name: str
@@ -74,7 +76,10 @@ class MethodEntry(NamedTuple):
     """Whether the method also accepts parameters that are not listed."""
 
     def parameter(self, name: str) -> Parameter | None:
-        """Returns the parameter with this name, which may belong to a numbered family, or ``None``."""
+        """Returns the parameter with this name, or ``None``. A name such as ``net3`` finds ``net[n]``.
+
+        If the method is ``open``, any unlisted name gives a string parameter.
+        """
         if name in self.parameters:
             return self.parameters[name]
         stem = name.rstrip("0123456789")

@@ -7,7 +7,10 @@ from kvorum.cli.main import places
 
 
 def delete(userid: str, id: str = "") -> str:
-    """Remove the factor ``id``. Without ``id``, remove all the user's factors and return a line for each."""
+    """Remove the user's second factor ``id``.
+
+    Without ``id``, remove all of the user's second factors, and return one line of output for each.
+    """
     client, path = Client(places().daemon_socket), f"/access/tfa/{quote(userid)}"
     if id:
         client.call("DELETE", f"{path}/{quote(id)}")

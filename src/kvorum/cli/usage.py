@@ -32,7 +32,10 @@ def command_help(entry: Entry) -> str:
 
 
 def program_help(table: Table, program: str, prefix: str = "", *, verbose: bool = False) -> str:
-    """Returns the commands of a program that begin with ``prefix``. ``verbose`` adds their descriptions."""
+    """Returns the help that lists a program's commands.
+
+    Only commands that begin with ``prefix`` are listed. ``verbose`` adds their descriptions.
+    """
     if table.is_command(program):
         return command_help(table.entry(program, ""))
     entries = [table.entry(program, name) for name in table.names(program) if f"{name} ".startswith(prefix)]

@@ -75,7 +75,10 @@ class WebSocketClient:
         self._send(_BINARY, data)
 
     def receive(self) -> list[bytes] | None:
-        """Wait for data; returns the complete messages, or ``None`` if the other side has closed."""
+        """Wait for data, and return the payloads of the complete frames.
+
+        Returns ``None`` if the other side has closed the connection.
+        """
         if self.is_closed or not (data := self._socket.recv(1 << 16)):
             return None
         self._rest += data
@@ -94,7 +97,7 @@ class WebSocketClient:
 
     def _opened(self) -> None:
         while b"\r\n\r\n" not in self._rest:
-            # After a 101, the first frames must stay in the socket, where ``select`` sees them.
+            # Read a 101 response byte by byte, so that the frames after it stay in the socket for ``select``.
             data = self._socket.recv(1 if _SWITCHING.startswith(self._rest[: len(_SWITCHING)]) else 1 << 16)
             if not data or len(self._rest) > _MAX_HEAD_BYTES:
                 raise DaemonSilent("pvedaemon ended during its answer; see 'systemctl status pvedaemon'")

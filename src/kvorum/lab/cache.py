@@ -1,8 +1,8 @@
-"""Keeps what is slow to build, such as root file systems and disk images, for all processes.
+"""Caches things that are slow to build, such as root file systems and disk images.
 
-A process that uses a folder of the cache holds a shared flock(2) on that folder. The kernel releases the lock
-when the process ends, also after a crash. Only folders that nobody holds are removed. A process that builds
-or removes folders first takes the exclusive lock of the whole cache (``alone``).
+All processes share the cache. While a process uses one of its folders, it holds a shared flock(2) that
+protects the folder from removal. The kernel releases the lock when the process ends, even after a crash. To
+build or remove folders, a process must first take the exclusive lock of the whole cache (``alone``).
 """
 
 from __future__ import annotations
@@ -49,7 +49,10 @@ def hold(folder: Path) -> bool:
 
 
 def remove(folder: Path) -> bool:
-    """Remove ``folder`` unless a process holds it. Returns whether it was removed. Needs ``alone``."""
+    """Remove ``folder`` unless a process holds it, and return whether it was removed.
+
+    The caller must have the cache's exclusive lock (``alone``).
+    """
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -65,7 +68,10 @@ def remove(folder: Path) -> bool:
 
 @contextmanager
 def alone(folder: Path, tell: Callable[[str], None]) -> Iterator[None]:
-    """Hold the exclusive lock of the cache ``folder``, and remove what interrupted builds left there."""
+    """Hold the exclusive lock of the cache at ``folder`` during the ``with`` block.
+
+    The remains of interrupted builds and removals are deleted first.
+    """
     folder.mkdir(parents=True, exist_ok=True)
     with (folder / "lock").open("w") as file:
         try:

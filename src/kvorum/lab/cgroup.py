@@ -1,7 +1,7 @@
-"""A control group of the lab. It kills or freezes all its processes at once.
+"""Kills or freezes all processes of a lab machine at once, through its control group.
 
-Only the version 2 hierarchy is used, because it is also mounted on hybrid hosts, next to version 1. Freezing
-(kernel 5.2) and killing (kernel 5.14) need none of its controllers (Documentation/admin-guide/cgroup-v2.rst).
+Only cgroup v2 is used, because even hybrid hosts mount it next to cgroup v1. Freezing (since Linux 5.2) and
+killing (since Linux 5.14) work without any controller (Documentation/admin-guide/cgroup-v2.rst).
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class Cgroup:
         self.path.mkdir(exist_ok=True)
 
     def hand_down_controllers(self) -> None:
-        """Enable the group's own controllers for the groups below it. A cgroup v1 host has none."""
+        """Enable all available controllers for the child groups. On a cgroup v1 host, none are available."""
         offered = (self.path / "cgroup.controllers").read_text().split()
         for name in offered:
             try:
@@ -51,7 +51,7 @@ class Cgroup:
         (self.path / "cgroup.procs").write_text("0")
 
     def kill(self) -> None:
-        """Send SIGKILL to every process in the group and below, also to frozen ones.
+        """Send SIGKILL to every process in the group and its child groups, including frozen processes.
 
         Does nothing if the group no longer exists.
         """
@@ -61,11 +61,11 @@ class Cgroup:
             return
 
     def set_frozen(self, frozen: bool, deadline_s: float = 10.0) -> bool:
-        """Stop or continue every process in the group. Returns whether that succeeded within the deadline.
+        """Freeze or thaw every process in the group. Returns whether that succeeded within the deadline.
 
-        A process may wait in the kernel for a stopped one, for example for a FUSE daemon (fuse(4)). The
-        kernel then reports the group as not yet frozen, although no process in it runs. This counts as
-        frozen.
+        A process may be blocked in the kernel because it waits for a frozen process, such as a FUSE daemon
+        (fuse(4)). The kernel then reports that the group is not frozen yet, although nothing in it runs. This
+        method treats that state as frozen.
         """
         (self.path / "cgroup.freeze").write_text("1" if frozen else "0")
         if self._wait("frozen", int(frozen), min(_SOON_S, deadline_s)):
@@ -75,7 +75,10 @@ class Cgroup:
         return self._wait("frozen", int(frozen), deadline_s - _SOON_S)
 
     def _nobody_runs(self) -> bool:
-        """Returns whether no thread runs. Threads of outer process namespaces are skipped."""
+        """Returns whether all threads in the group are idle, which means that none is in the state R.
+
+        Threads that the caller's PID namespace can't see are skipped.
+        """
         for listed in self.path.rglob("cgroup.threads"):
             for thread in listed.read_text().split():
                 with suppress(OSError):
@@ -85,7 +88,7 @@ class Cgroup:
         return True
 
     def wait_empty(self, deadline_s: float) -> bool:
-        """Wait until the group and those below have no process. Returns whether that happened in time."""
+        """Wait until the group and its child groups are empty. Returns whether that happened in time."""
         return not self.path.exists() or self._wait("populated", 0, deadline_s)
 
     def remove(self) -> None:

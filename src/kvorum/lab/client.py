@@ -1,4 +1,4 @@
-"""The interface of a lab, for ``kvorum lab`` and for the tests that use a lab."""
+"""Controls a lab from the host. Both ``kvorum lab`` and the tests use this interface."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _DOWN_S = 30.0
 
 
 class LabError(KvorumError):
-    """The lab can't do this now. ``str()`` is a whole sentence for the user."""
+    """An operation on the lab failed or is not possible now. ``str()`` gives a sentence for the user."""
 
 
 class Lab:
@@ -45,10 +45,11 @@ class Lab:
     # --- the whole lab -------------------------------------------------------------------------------------
 
     def up(self, lab: plan.Plan, roots: Mapping[str, Path], page_port: int | None = 8006) -> None:
-        """Build and boot ``lab`` from ``roots`` ("node" and "plain"). Returns when all machines are up.
+        """Create and boot the machines that the plan ``lab`` describes, and wait until all are up.
 
-        Unless ``page_port`` is None, that port on the host's 127.0.0.1 is forwarded to port 8006 of the first
-        node.
+        ``roots`` maps each kind of machine ("node" and "plain") to its root file system. ``page_port`` is a
+        port on the host's 127.0.0.1, which is forwarded to the web page of the first node (port 8006). If it
+        is None, nothing is forwarded.
         """
         if lacking := needs.missing(needs.look()):
             raise LabError(lacking)
@@ -70,7 +71,10 @@ class Lab:
 
     @contextmanager
     def _alone(self) -> Iterator[None]:
-        """Serialize ``up`` and ``down`` for this lab, with a lock on a directory that is never removed."""
+        """Hold a lock that keeps two calls of ``up`` or ``down`` for this lab from running at once.
+
+        The lock is on the parent of the state directory, because ``down`` never removes the parent.
+        """
         place = self.places.state.parent
         place.mkdir(parents=True, exist_ok=True)
         descriptor = os.open(place, os.O_RDONLY | os.O_DIRECTORY)
@@ -157,7 +161,7 @@ class Lab:
         """
         was_there = self.places.state.exists() or self.places.machines.exists()
         if self.is_up():
-            with suppress(KvorumError):  # what the supervisor can't undo ends when it is killed
+            with suppress(KvorumError):  # if this fails, the kill below ends everything anyway
                 self._ask("down")
         self._cgroup().kill()  # this also aborts a running `up`, which holds the lock
         with self._alone():
@@ -198,7 +202,10 @@ class Lab:
         return True
 
     def status(self) -> dict[str, object]:
-        """Returns the machines (name, plain, state, addresses), the faults, the page and root's password."""
+        """Returns the lab's machines, its active faults, the URL of its web page, and root's password.
+
+        Each machine has the keys ``name``, ``plain``, ``state``, ``addresses`` and ``resets``.
+        """
         answer, _ = self._ask("status")
         port = json.loads(self.places.record.read_text())["page_port"]
         return {
@@ -233,7 +240,8 @@ class Lab:
     ) -> subprocess.Popen[bytes]:
         """Start ``argv`` as root in a machine.
 
-        The machine name ``switch`` runs the command with the host's files, in the lab's network namespace.
+        The special name ``switch`` is not a real machine. It runs the command with the host's files, in the
+        lab's network namespace.
         """
         with self._init_of(machine) as (init, group):
             return _started(machine, init, group, argv, (stdin, stdout, stderr))
@@ -249,8 +257,8 @@ class Lab:
     ) -> subprocess.CompletedProcess[str]:
         """Run ``argv`` as root in a machine. Returns its output as text and its exit status.
 
-        Raises ``LabError`` when the machine goes down meanwhile, and, with ``check``, when the command fails.
-        Raises ``DeadlineExceeded`` after ``timeout_s`` seconds.
+        Raises ``LabError`` if the machine goes down while the command runs. With ``check``, a failed command
+        raises ``LabError`` too. Raises ``DeadlineExceeded`` after ``timeout_s`` seconds.
         """
         given = None if input is None else input.encode()
         streams = (subprocess.DEVNULL if given is None else subprocess.PIPE, subprocess.PIPE, subprocess.PIPE)
@@ -290,7 +298,10 @@ class Lab:
         return socket.socket(family, kind, fileno=descriptors[0])
 
     def journal_argv(self, machine: str) -> list[str]:
-        """Returns the command that shows a machine's journal on the host, also while the machine is off."""
+        """Returns a ``journalctl`` command that reads a machine's journal from the host.
+
+        The command works even if the machine is off.
+        """
         if machine not in self.states():
             raise LabError(f"there is no machine '{machine}' in this lab, only {', '.join(self.states())}")
         return ["journalctl", "--no-pager", f"--directory={self.places.machine(machine).journal}"]
@@ -314,9 +325,9 @@ class Lab:
         self._ask("thaw", machine=machine)
 
     def partition(self, sides: str, link: int | None = None) -> None:
-        """Cut the network: ``n1,n2|n3`` between sides, ``n1>n3`` one way.
+        """Partition the network. With ``link`` (0 or 1), only that Corosync link is affected.
 
-        ``link`` (0 or 1) limits it to one link.
+        ``n1,n2|n3`` separates n1 and n2 from n3. ``n1>n3`` drops only the traffic from n1 to n3.
         """
         self._ask("partition", sides=sides, link=link)
 
@@ -329,11 +340,14 @@ class Lab:
         self._ask("heal")
 
     def clock(self, machine: str, seconds: float) -> None:
-        """Shift the wall clock of Kvorum's daemons on a machine (0 resets it), and restart running ones."""
+        """Shift the wall clock of Kvorum's daemons on a machine by ``seconds``. The value 0 ends the shift.
+
+        The daemons that are running are restarted.
+        """
         self._ask("clock", machine=machine, seconds=seconds)
         self.exec(machine, ["systemctl", "daemon-reload"], check=True)
         patterns = [f"{unit[:-1]}[{unit[-1]}]" for unit in plan.CLOCKED_UNITS]
-        # systemctl(1) fails for a unit that is not installed, but not for a pattern without a match
+        # Patterns are used because systemctl(1) ignores one without a match, but fails for a missing unit.
         self.exec(machine, ["systemctl", "try-restart", *patterns], check=True)
 
     def recover(self) -> None:

@@ -1,6 +1,6 @@
 """Builds a Debian 13 system with cloud-init, OpenSSH and the guest agent, for tests of cloud-init.
 
-The disk's content is an unchanged root file system from the lab's cache, so that cloud-init does all the
+The disk holds an unchanged root file system from the lab's cache, so cloud-init has to do all the
 configuration. The disk is one ext4 file system without a boot loader. QEMU starts the kernel from a separate
 file (``-kernel``).
 """
@@ -35,10 +35,10 @@ KERNEL_ARGUMENTS = (
     "mitigations=off nokaslr cryptomgr.notests random.trust_cpu=on systemd.condition_needs_update=0 "
     "modprobe.blacklist=kvm_amd,kvm_intel"
 )
-"""Kernel arguments for a disk at ``virtio0``.
+"""The kernel arguments for booting the image from a disk at ``virtio0``.
 
-The root has no /etc/fstab and no enabled network service, so both are set here. The other arguments skip
-steps that take seconds under TCG.
+The image has no /etc/fstab and no enabled network service, so the arguments name the root device and start
+systemd-networkd. The other arguments skip steps that take seconds under emulation (TCG).
 """
 _SPARE_BYTES = 512 << 20
 _TIMEOUT_S = 300.0
@@ -60,7 +60,10 @@ class CloudImage:
 
 
 def build(say: Callable[[str], None] = lambda line: None) -> CloudImage:
-    """Returns the image, and builds it if needed (two minutes and downloads). Raises ``RootError``."""
+    """Returns the image, and builds it if needed.
+
+    A build downloads packages and takes two minutes. Raises ``RootError``.
+    """
     root = cached_root("cloud", PACKAGES, say=say)
     folder = place() / "images" / root.name
     with alone(place(), say):
@@ -72,7 +75,10 @@ def build(say: Callable[[str], None] = lambda line: None) -> CloudImage:
 
 
 def _make(root: Path, folder: Path) -> None:
-    """Write the root into a file system in a temporary folder, and rename the folder when it is complete."""
+    """Create the disk, the kernel and the initrd from ``root``, and put them into ``folder``.
+
+    They are written to a temporary folder, which is renamed when it is complete.
+    """
     folder.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=".making-", dir=folder.parent) as scratch:
         made, raw = Path(scratch) / "made", Path(scratch) / "disk.raw"

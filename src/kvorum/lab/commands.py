@@ -89,7 +89,11 @@ def up(it: Lab, nodes: int, plain: int, lossy: bool, deb: str, root: Path | None
 
 
 def find_deb(choice: str) -> Path | None:
-    """Returns the .deb that ``--deb`` means: none, a path, or (auto) the newest one in dist/, if any."""
+    """Returns the package file that the option ``--deb`` selects, or ``None``.
+
+    ``choice`` is a path, ``none``, or ``auto``. ``auto`` selects the newest package in dist/, if there is
+    one.
+    """
     if choice == "none":
         return None
     if choice == "auto":
@@ -149,7 +153,10 @@ def _print_status(told: dict[str, object]) -> None:
 
 
 _COMMAND_FOLLOWS = {"allow_interspersed_args": False}
-"""All words after the machine's name belong to another program, even ``-h``."""
+"""Click settings that leave all words after the machine's name unparsed, even ``-h``.
+
+Those words are meant for another program.
+"""
 
 
 def _passed_on(words: tuple[str, ...]) -> tuple[str, ...]:
@@ -182,7 +189,7 @@ def _wait(process: subprocess.Popen[bytes]) -> int:
     while True:
         try:
             code = process.wait()
-        except KeyboardInterrupt:  # the terminal also sent it to the command, whose exit status counts
+        except KeyboardInterrupt:  # the command got the Ctrl-C too, so wait for its exit status
             continue
         return code if code >= 0 else 128 - code
 

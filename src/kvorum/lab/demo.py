@@ -1,7 +1,7 @@
 """``kvorum lab demo``: migrates a guest through all nodes of the running lab and checks that nothing is lost.
 
-The demonstration only uses public interfaces: the commands in the nodes, and the guest's answers in the lab's
-network.
+The demonstration uses only public interfaces. It runs Kvorum's commands on the nodes, and watches the guest
+from outside.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ class Stage:
         return answer
 
     def form_cluster(self) -> None:
-        """Join the nodes into a cluster with the commands from the how-to. Skips nodes that are in one."""
+        """Join the nodes into a cluster with ``pvecm``, as a user would. Existing members are skipped."""
         first, *others = self.nodes
         if not self._clustered(first):
             self.run(first, "pvecm", "create", CLUSTER_NAME, *self._links(first))
@@ -124,7 +124,7 @@ class Stage:
 
 
 class Demonstration:
-    """One guest that migrates through the nodes of a stage."""
+    """The guest of the demonstration, which migrates from node to node."""
 
     def __init__(self, stage: Stage, vmid: int) -> None:
         self._stage = stage
@@ -136,7 +136,7 @@ class Demonstration:
 
     @classmethod
     def create(cls, stage: Stage) -> Demonstration:
-        """Create the guest on the first node, with the test image on the shared storage as its disk."""
+        """Create the guest on the first node. Its disk is a copy of the test image on the shared storage."""
         first = stage.nodes[0]
         vmid = int(str(stage.ask(first, "/cluster/nextid")))
         made = cls(stage, vmid)
@@ -183,7 +183,10 @@ class Demonstration:
             )
 
     def migrate(self, source: str, target: str, watches: Watches, *options: str) -> Leg:
-        """Migrate the running guest. A failure is noted in the result and raises nothing."""
+        """Migrate the running guest, and return the measurements.
+
+        If the migration fails, the error is stored in the result instead of being raised.
+        """
         time.sleep(AROUND_S)  # the guest is watched during this time, too
         before = time.monotonic()
         command = ["qm", "migrate", str(self.vmid), target, "--online", "1", *options]
@@ -252,7 +255,11 @@ def start_only(lab: Lab, say: IO[str]) -> None:
 
 
 def command(places: plan.Places) -> str:
-    """Returns the ``kvorum lab`` command line for this lab, with the program path and sudo as in this run."""
+    """Returns the start of a command line with which the user can control this lab.
+
+    An example is ``sudo kvorum lab --dir /srv/lab``. The program's path and ``sudo`` match the way the
+    current process was started.
+    """
     program = sys.argv[0] if "/" in sys.argv[0] else "kvorum"
     program = f"sudo {program}" if "SUDO_USER" in os.environ else program
     if places == plan.Places():
@@ -261,7 +268,10 @@ def command(places: plan.Places) -> str:
 
 
 def next_steps(told: Mapping[str, object], lab: str, vmid: int, first: str, second: str) -> str:
-    """Returns what a user can do with a new lab. ``told`` is its status, and ``lab`` the command for it."""
+    """Returns a text that tells the user how to log in to a new lab and migrate its guest.
+
+    ``told`` is the result of ``Lab.status``, and ``lab`` is the result of ``command``.
+    """
     page = f"Open {told['page']} and log in as root with the password {told['password']}\n"
     return (
         f"{page if told['page'] else ''}VM {vmid} 'demo' runs on {first}. To move it while it runs, choose "
@@ -306,7 +316,7 @@ def run(lab: Lab, *, keep: bool, say: IO[str]) -> Report:
 
 
 def _disks_in_order(page: PageWatch) -> bool:
-    """Returns whether the guest could write to all its disks until the end."""
+    """Returns whether the guest reports that it has written to all its disks, and that none has an error."""
     try:
         disks = page.ask().get("disks")
     except (OSError, ValueError):

@@ -1,8 +1,9 @@
-"""Computes the demonstration's figures from what was observed. Pure.
+"""Computes the results of ``kvorum lab demo`` from the recorded observations. Pure.
 
-A guest that migrates writes to the serial sockets of several nodes in turn. Sorted by time, the parts that
-were read form one stream again, even if a line began on one node and ended on another. The times are
-comparable, because all nodes share one kernel and so one monotonic clock.
+As the guest migrates, its serial output appears on one node after another. Each node records the chunks that
+it reads, with a timestamp. Sorting all chunks by time restores the complete output, even if a line began on
+one node and ended on another. The timestamps are comparable, because all nodes share one kernel and therefore
+one monotonic clock.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ class Chunk:
 
 @dataclass(frozen=True, slots=True)
 class Audit:
-    """The result of checking a sequence of counts."""
+    """The result of checking the test guest's numbers for gaps, repetitions and wrong order."""
 
     first: int
     last: int
@@ -43,7 +44,11 @@ class Audit:
 
 @dataclass(frozen=True, slots=True)
 class Leg:
-    """One migration: its duration, the downtime that QEMU measured, and the longest gap between echoes."""
+    """The measurements of one migration.
+
+    They include its duration, the downtime according to QEMU, and the longest time without a UDP echo from
+    the guest.
+    """
 
     source: str
     target: str
@@ -84,7 +89,10 @@ def audit(numbers: Sequence[int]) -> Audit:
 
 
 def longest_gap_s(arrivals: Sequence[float], begin_s: float, end_s: float) -> float:
-    """Returns the longest time without an echo in the window. The window's edges count as echoes."""
+    """Returns the longest time without an echo between ``begin_s`` and ``end_s``.
+
+    The time before the first echo and the time after the last one count as gaps too.
+    """
     inside = sorted(at for at in arrivals if begin_s <= at <= end_s)
     marks = [begin_s, *inside, end_s]
     return max(after - before for before, after in itertools.pairwise(marks))
@@ -97,5 +105,5 @@ def downtime_ms(log: str) -> float | None:
 
 
 def round_trip(nodes: Sequence[str]) -> list[tuple[str, str]]:
-    """Returns the migrations from the first node through all others and back, as (source, target)."""
+    """Returns the (source, target) pairs for a round trip, such as n1 to n2, n2 to n3, and n3 to n1."""
     return list(zip(nodes, [*nodes[1:], nodes[0]], strict=True)) if len(nodes) > 1 else []

@@ -1,7 +1,7 @@
-"""Threads that watch the demonstration's guest from outside: its serial console, echoes and page.
+"""Watches the demonstration's guest from outside: its serial console, its UDP echo and its HTTP page.
 
-Each thread only records what it sees and when (CLOCK_MONOTONIC). ``demo_figures`` computes the results
-afterwards.
+Each of these has its own thread, which only records what it sees and when (CLOCK_MONOTONIC). ``demo_figures``
+computes the results afterwards.
 """
 
 from __future__ import annotations
@@ -26,8 +26,9 @@ HTTP_INTERVAL_S = 0.5
 HTTP_TIMEOUT_S = 5.0
 STOP_TIMEOUT_S = 10.0
 
-# Runs in a node. It connects to the guest's serial socket whenever that exists, and prints each part that it
-# reads with its time. QEMU creates the socket when it starts, long before a migrated guest runs there.
+# This script runs in a node. It connects to the guest's serial socket as soon as the socket exists, and
+# prints each chunk of output with a timestamp. On a migration's target, QEMU creates the socket long before
+# the guest resumes, so no output is missed.
 SERIAL_READER = """
 import json, socket, sys, time
 while True:
@@ -91,7 +92,7 @@ class SerialWatch(Watch):
         self.chunks: list[Chunk] = []
 
     def watch(self) -> None:
-        """Record every part that is read."""
+        """Record each chunk of serial output with its time."""
         assert self._process.stdout is not None
         for line in self._process.stdout:
             at_s, content = json.loads(line)
@@ -126,9 +127,9 @@ class EchoWatch(Watch):
 
     @property
     def sent(self) -> int:
-        """The number of packets since the first answered one.
+        """The number of packets sent, starting with the first one that the guest answered.
 
-        Earlier ones were sent while the guest booted.
+        Earlier packets don't count, because the guest was still booting.
         """
         return 0 if self._first_answered is None else self._next - self._first_answered
 

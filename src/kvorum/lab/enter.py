@@ -1,14 +1,16 @@
-"""Starts processes of the host inside a machine, by a pidfd of the machine's init.
+"""Runs a command from the host inside a lab machine. A pidfd of the machine's init identifies the machine.
 
-Such a command ends when its machine does, and must never keep the machine from ending. The kernel ends a
-process namespace only after all processes in it were reaped. So the command has a parent outside the
-machine's process namespace that reaps it and returns its exit status: timeout(1) without a limit.
+The command ends when the machine does, and it must never block the machine's shutdown. The kernel destroys a
+PID namespace only after all its processes have been reaped. The command therefore gets a parent outside the
+machine's PID namespace, which reaps it and passes on its exit status. That parent is timeout(1), without a
+time limit.
 
-nsenter(1) can't be that parent, because it stops when its child is stopped. systemd-shutdown stops every
-process in the machine, and its signal to continue would not reach nsenter.
+nsenter(1) can't be the parent, because it stops itself when its child is stopped. At a shutdown,
+systemd-shutdown stops and then continues every process in the machine. Its SIGCONT would not reach nsenter,
+so nsenter would stay stopped.
 
-A chain of small programs enters the machine. Doing it in Python would need a fork of the caller for each
-command, which is slow if the caller is as large as a test run.
+The machine is entered by a chain of small programs (sh, nsenter, timeout and setpriv). Entering it in Python
+would need a fork of the caller for each command, which is slow for a large process such as a test run.
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ ENVIRONMENT = {
     "SHELL": "/bin/bash",
     "LANG": "C.UTF-8",
 }
-"""The environment of a command in a machine, besides TERM."""
+"""The environment of a command in a machine. The caller's TERM is added."""
 
 _JOIN = ("sh", "-c", 'echo 0 >"$0" && unset PWD && exec "$@"')
 """A command prefix that joins a control group and then executes a program.
@@ -48,10 +50,10 @@ _ENTER = (
 A machine has no user namespace, because root in the lab's nodes must be real root.
 """
 _REAPER = ("timeout", "--foreground", "0", "setpriv", "--bounding-set=-sys_time", "--pdeathsig", "TERM", "--")
-"""A command prefix that waits for the command, and passes on signals and the exit status.
+"""A command prefix that acts as the command's parent. It passes on signals and the exit status.
 
-The command gets SIGTERM when this parent ends. It can't set the clock, which the machine shares with the
-host.
+The command gets SIGTERM when this parent ends. The prefix also takes away the right to set the clock, because
+the machine shares its clock with the host.
 """
 
 Stream = int | IO[bytes] | None
@@ -64,17 +66,17 @@ class NotEntered(Exception):
 def start(
     init: int, group: Cgroup | None, argv: Sequence[str], stdin: Stream, stdout: Stream, stderr: Stream
 ) -> subprocess.Popen[bytes]:
-    """Start ``argv`` in the namespaces of the process behind the pidfd ``init``.
+    """Start ``argv`` in the namespaces of the process that the pidfd ``init`` refers to.
 
-    With a ``group``, the command runs in /root, in all the machine's namespaces and in that control group.
-    Without one, it only enters the network namespace. Raises ``NotEntered`` or ``OSError``.
+    With a ``group``, the command joins that control group, enters all the machine's namespaces, and runs in
+    /root. Without a ``group``, it only enters the network namespace. Raises ``NotEntered`` or ``OSError``.
     """
     if group is None:
         try:
             return subprocess.Popen(
                 argv, stdin=stdin, stdout=stdout, stderr=stderr, preexec_fn=partial(_enter_network, init)
             )
-        except subprocess.SubprocessError as error:  # Python reports failures before the exec only like this
+        except subprocess.SubprocessError as error:  # Python's only report of a failure in preexec_fn
             if is_there(init):
                 raise OSError(f"its network namespace can't be entered ({error})") from error
             raise NotEntered from error
@@ -90,11 +92,11 @@ def start(
 
 
 def is_there(init: int) -> bool:
-    """Returns whether the machine whose init is behind the pidfd ``init`` can still be entered.
+    """Returns whether a machine can still be entered. ``init`` is a pidfd of the machine's init.
 
-    The pidfd itself reports the exit too late. An exiting init first leaves its namespaces, and from then on
-    no process can enter its process namespace. The kernel then kills and reaps the processes inside, and only
-    after that does the pidfd become readable.
+    This checks init's namespaces in /proc, because the pidfd reports an exit too late. An exiting init first
+    leaves its namespaces, and from then on nothing can enter its PID namespace. The kernel then kills and
+    reaps the processes inside, and only after that does the pidfd become readable.
     """
     try:
         Path(f"/proc/{_pid_behind(init)}/ns/mnt").readlink()
@@ -105,7 +107,10 @@ def is_there(init: int) -> bool:
 
 @contextlib.contextmanager
 def _directory_of(init: int) -> Iterator[int]:
-    """Opens the init's directory in /proc. Unlike a pid, the descriptor is safe from pid reuse."""
+    """Yields a descriptor of the directory /proc/PID of the machine's init.
+
+    The descriptor never refers to another process, even if the pid is reused.
+    """
     try:
         directory = os.open(f"/proc/{_pid_behind(init)}", os.O_RDONLY | os.O_DIRECTORY)
     except OSError as error:
@@ -128,7 +133,10 @@ def _enter_network(init: int) -> None:
 
 
 def _pid_behind(descriptor: int) -> int:
-    """Returns the pid of a pidfd's process in this namespace, or -1 if it ended (proc_pid_fdinfo(5))."""
+    """Returns the pid that a pidfd refers to, or -1 if the process has ended (proc_pid_fdinfo(5)).
+
+    The pid is valid in the caller's PID namespace.
+    """
     for line in Path(f"/proc/self/fdinfo/{descriptor}").read_text().splitlines():
         key, _, value = line.partition(":")
         if key == "Pid":

@@ -2,7 +2,7 @@
 
 The lab's switch consists of three Linux bridges. Each fault is a rule in the ``forward`` hook of nftables'
 bridge family (nft(8)), so it also affects ARP, broadcasts and guests. Traffic between the lab itself and a
-machine (the page, ``exec``) is not forwarded, and so never cut.
+machine does not pass that hook. The relayed web page and ``exec`` therefore work during any network fault.
 """
 
 from __future__ import annotations
@@ -33,18 +33,21 @@ class Loss:
 
 @dataclass(frozen=True, slots=True)
 class Faults:
-    """All active faults. Partitions add up, and a new loss replaces the last one."""
+    """All active network faults. There can be many partitions, but only one setting for packet loss."""
 
     partitions: tuple[Partition, ...] = ()
     loss: Loss | None = field(default=None)
 
     def and_partitions(self, more: Sequence[Partition]) -> Faults:
-        """Returns these faults with ``more`` partitions."""
+        """Returns a copy with the partitions in ``more`` added."""
         fresh = tuple(p for p in more if p not in self.partitions)
         return Faults(self.partitions + fresh, self.loss)
 
     def with_loss(self, loss: Loss) -> Faults:
-        """Returns these faults with another loss, or without any for 0 percent."""
+        """Returns a copy in which ``loss`` replaces the packet loss.
+
+        A value of 0 percent removes the loss.
+        """
         return Faults(self.partitions, loss if loss.percent else None)
 
     def sentences(self) -> list[str]:
@@ -59,10 +62,13 @@ class Faults:
 
 
 def parse_partition(text: str, machines: Iterable[str], link: int | None = None) -> list[Partition]:
-    """Parse ``A,B|C`` (nothing passes between two or more sides) or ``A>B`` (nothing passes from A to B).
+    """Parse the description of a network partition.
 
-    ``link`` limits the partition to Corosync's link 0 or 1. Without it, the guests' network is cut too.
-    Raises ``ValueError`` with a sentence for anything else.
+    ``A,B|C`` blocks all traffic between the sides, of which there may be two or more. ``A>B`` blocks only the
+    traffic from A to B. With ``link``, the partition affects only Corosync's link 0 or 1. Without ``link``,
+    it affects both links and the guests' network.
+
+    Raises ``ValueError`` with a message for the user if the text or the link is invalid.
     """
     networks = _networks(link)
     known = frozenset(machines)
@@ -83,7 +89,7 @@ def parse_partition(text: str, machines: Iterable[str], link: int | None = None)
 
 
 def parse_loss(percent: float, link: int | None = None) -> Loss:
-    """Returns a loss of ``percent``, 0 to 100. Raises ``ValueError`` for anything else."""
+    """Returns a packet loss of ``percent``. Raises ``ValueError`` if that is not between 0 and 100."""
     if not 0 <= percent <= 100:
         raise ValueError(f"a loss of {percent:g} percent is not possible; use 0 to 100")
     return Loss(percent, _networks(link))

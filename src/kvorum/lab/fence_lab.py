@@ -1,8 +1,12 @@
 #!/usr/bin/python3
-"""A fence agent for machines of the lab, with the interface of Debian's fence-agents.
+"""Implements a fence agent for machines of the lab, with the interface of Debian's fence-agents.
 
-It reads ``key=value`` lines from standard input: ``action`` (off, on, reboot, status, monitor, metadata),
-``plug`` (the machine), ``ip`` (the socket of the lab's power switch), and ``password`` where one is set.
+It reads ``key=value`` lines from standard input:
+
+- ``action`` is off, on, reboot, status, monitor or metadata.
+- ``plug`` is the machine's name.
+- ``ip`` is the path of the socket of the lab's power switch.
+- ``password`` is accepted and ignored.
 """
 
 import socket

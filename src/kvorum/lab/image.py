@@ -1,9 +1,9 @@
 """Builds the test guest's disk image: ``kvorum lab image [--output F]``.
 
-    path = build(None)  # from the cache, or newly built (a minute and downloads)
+    path = build(None)  # from the cache, or newly built (downloads packages, takes a minute)
 
 The image boots from its disk under SeaBIOS and runs ``guest/pulse.c``. It consists of Debian's cloud kernel,
-busybox-static and qemu-guest-agent. The cache finds an image by a hash of everything it is built from.
+busybox-static and qemu-guest-agent. An image's cache key is a hash of everything it is built from.
 """
 
 from __future__ import annotations
@@ -27,8 +27,11 @@ KEPT = 4
 LAYOUT = 1
 """A part of the cache key. Increase it when this module builds a different image from the same inputs."""
 SUITE = "bookworm"
-"""Debian 12. Under emulation, its cloud kernel boots in half the time of Debian 13's, mostly because it is
-compressed with LZ4 instead of Zstandard."""
+"""The guest's Debian release, which is Debian 12.
+
+Under emulation, its cloud kernel boots in half the time of Debian 13's. The main reason is that it is
+compressed with LZ4 instead of Zstandard.
+"""
 GUEST_FILES = Path(__file__).with_name("guest")
 INGREDIENTS = ("init", "shutdown", "syslinux.cfg", "pulse.c")
 PACKAGES = (
@@ -60,14 +63,15 @@ Say = Callable[[str], None]
 
 
 class ImageFailed(Exception):
-    """The image could not be built. The sentence names the cause and the remedy."""
+    """The image could not be built. The message names the cause and the remedy."""
 
 
 def build(output: Path | None = None, *, refresh: bool = False, say: Say = lambda text: None) -> Path:
-    """Returns the image's path, and builds it if needed. With ``output``, copies it there and returns that.
+    """Returns the image's path, and builds the image if needed.
 
-    The Debian archive is only searched for newer packages with ``refresh``, or if there is no image yet.
-    Several processes may call this at the same time. Raises ``ImageFailed``.
+    With ``output``, the image is copied to that path, which is then returned. The Debian archive is searched
+    for newer packages only if ``refresh`` is set or there is no image yet. Several processes may call this at
+    the same time. Raises ``ImageFailed``.
     """
     try:
         images = _images()
@@ -90,7 +94,7 @@ def _images() -> Path:
 
 
 def _newest() -> Path | None:
-    """Returns the latest image built from the current ingredients, if any."""
+    """Returns the newest cached image that was built from this repository's current files, if any."""
     fitting = sorted(_images().glob(f"guest-{_own_key()}-*.qcow2"), key=lambda p: p.stat().st_mtime)
     return fitting[-1] if fitting else None
 
@@ -106,7 +110,7 @@ def _own_key() -> str:
 
 
 def _make_current(say: Say) -> Path:
-    """Build an image of the archive's current packages, unless it exists already."""
+    """Build an image from the latest packages in the Debian archive, unless it is cached already."""
     images = _images()
     apt = Apt(images / f"apt-{SUITE}", suite=SUITE)
     say("asking the Debian archive for packages")

@@ -33,7 +33,10 @@ def unshare(flags: int) -> None:
 
 
 def setns(descriptor: int, kinds: int) -> None:
-    """Enter a namespace, or, with a pidfd, that process's namespaces of these ``kinds`` (setns(2))."""
+    """Enter the namespace that ``descriptor`` refers to (setns(2)).
+
+    If ``descriptor`` is a pidfd, ``kinds`` selects which of that process's namespaces to enter.
+    """
     _check(_libc.setns(descriptor, kinds), "setns")
 
 

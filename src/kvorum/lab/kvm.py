@@ -1,8 +1,8 @@
-"""Decides whether machines get /dev/kvm. They get it unless a node has found that KVM does not work here.
+"""Decides whether the lab's machines get /dev/kvm. They do, until a node finds that KVM fails on this host.
 
-Each node tests KVM when it boots (``guests/qemu/accelerator.py``). This takes three seconds if /dev/kvm can
-be opened but guests hang. All nodes run the host's kernel, so the first node's result holds for all others.
-The result is cached until the host boots again.
+Each node tests KVM when it boots (``guests/qemu/accelerator.py``). On some hosts, /dev/kvm can be opened but
+guests hang, and the test then takes three seconds. All nodes run the host's kernel, so the first node's
+result holds for all others. The result is cached until the host boots again.
 """
 
 from __future__ import annotations
@@ -22,7 +22,10 @@ _FOUND = Path("run/kvorum/accelerator.json")
 
 
 class _Node(msgspec.Struct, frozen=True):
-    """The part of a node's result file that the lab needs. Its boot id is omitted: it is not the host's."""
+    """A node's result file, reduced to the field that the lab needs.
+
+    The file's boot id is ignored, because a node's boot id differs from the host's.
+    """
 
     result: Accelerator
 
@@ -42,7 +45,11 @@ def runs_guests() -> bool:
 
 
 def note(root: Path) -> None:
-    """Cache the KVM test result of the running node at ``root``, which has /dev/kvm, if it has a result."""
+    """Copy the result of a running node's KVM test to the lab's cache.
+
+    ``root`` is the node's root directory, and the node must have /dev/kvm. Does nothing if the node has no
+    result yet.
+    """
     try:
         found = msgspec.json.decode((root / _FOUND).read_bytes(), type=_Node)
     except (FileNotFoundError, ProcessLookupError, msgspec.MsgspecError):

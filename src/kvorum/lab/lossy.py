@@ -1,10 +1,11 @@
-"""A FUSE server for ``kvorum lab up --lossy``: a /var/lib/pve-cluster that loses unsynced writes.
+"""Serves a node's /var/lib/pve-cluster over FUSE, so that a power cut loses its unsynced writes.
 
-The server runs outside the node and keeps unsynced writes only in its memory. So killing it has the effect of
-a power cut. The kernel's page cache stays on (no direct I/O), because SQLite maps its WAL's -shm file shared
-(mmap(2)).
+``kvorum lab up --lossy`` uses this server. It runs outside the node and keeps unsynced writes only in its
+memory, so killing it has the effect of a power cut. The kernel's page cache stays on (no direct I/O), because
+SQLite needs a shared mmap(2) of the -shm file that belongs to its write-ahead log.
 
-``python -m kvorum.lab.lossy BACKING MOUNTPOINT REPORT_FD`` writes "1" to the descriptor when mounted.
+The server is started as ``python -m kvorum.lab.lossy BACKING MOUNTPOINT REPORT_FD``. It writes "1" to the
+descriptor REPORT_FD once the file system is mounted.
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ def _as_fuse() -> Iterator[None]:
 
 
 class LossyOperations(pyfuse3.Operations):
-    """Passes the kernel's requests to a ``LossyDisk``, and its syncs to the backing directory."""
+    """Passes the kernel's requests to a ``LossyDisk``, and saves synced data in the backing directory."""
 
     supports_dot_lookup = False
     enable_writeback_cache = False

@@ -1,7 +1,10 @@
-"""Stores a lossy disk's durable state: one file with all names, and one file for each file's content.
+"""Stores the synced state of a ``LossyDisk`` in a directory on the host.
 
-Nothing here is synced to the host's disk. A simulated power cut only kills a process, and the host keeps
-running.
+The file ``names`` holds all inodes and directory entries. The content of each regular file is stored
+separately, under its inode number.
+
+These files are never synced to the host's disk, because a simulated power cut only kills a process while the
+host keeps running.
 """
 
 from __future__ import annotations
@@ -15,7 +18,10 @@ from kvorum.lab.lossy_disk import Change, Inode
 
 
 def load(folder: Path) -> tuple[dict[int, Inode], dict[int, bytes]]:
-    """Returns the durable names, and each file's durable content (empty if it was never synced)."""
+    """Returns the synced inodes and the synced content of each file, both by inode number.
+
+    A file that was never synced is empty.
+    """
     names_file = folder / "names"
     if not names_file.exists():
         return {}, {}
@@ -32,7 +38,7 @@ def load(folder: Path) -> tuple[dict[int, Inode], dict[int, bytes]]:
 
 
 def carry_out(folder: Path, change: Change) -> None:
-    """Make a change durable: first the content, then all names in one step."""
+    """Make a change durable. Write the file's content first, then replace the file ``names`` atomically."""
     if change.is_file:
         descriptor = os.open(folder / str(change.ino), os.O_WRONLY | os.O_CREAT, 0o600)
         try:

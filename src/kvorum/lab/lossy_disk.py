@@ -1,18 +1,24 @@
-"""A file system in memory that only keeps synced data at a power cut, for ``kvorum lab up --lossy``. Pure.
+"""Models a file system in memory that loses all unsynced data at a power cut. Pure.
 
-The model follows ext4 with its defaults (data=ordered, delayed allocation; ext4(5)):
+``kvorum lab up --lossy`` uses it. The model follows ext4 with its defaults (data=ordered, delayed allocation;
+ext4(5)):
 
 - A file's content and length are durable as of the last ``sync`` of that file. Later writes and truncations
   are lost, even if the file's name survives. The file then has its older content, or none.
-- All changes of names go through one journal, in order. They create, rename, link and remove files and
-  directories, or change modes and owners. A ``sync`` of any file or directory makes all earlier name changes
-  durable, and no later ones.
-- Nothing becomes durable without a ``sync``, because no write-back timer runs. So every missing sync shows.
+- All metadata changes go through one journal, in order. These changes create, rename, link and remove files
+  and directories, or set modes and owners. A ``sync`` of any file or directory makes all earlier metadata
+  changes durable.
+- Nothing becomes durable without a ``sync``, because no write-back timer runs. A test therefore notices every
+  missing sync.
 
-There is room for ``CAPACITY_BYTES`` of file content. Larger writes fail with ``ENOSPC``.
+There is room for ``CAPACITY_BYTES`` of file content. Writes beyond that limit fail with ``ENOSPC``.
 
-Not modelled: torn writes within one sync, and reordering between unsynced writes, of which none survives. Nor
-ext4's flush at a rename over an existing file (auto_da_alloc), on which portable programs must not rely.
+The model leaves out three things:
+
+- Torn writes within one sync.
+- The reordering of unsynced writes. In this model, none of them survives.
+- The flush that ext4 does when a rename replaces a file (auto_da_alloc). Portable programs must not rely
+  on that flush.
 """
 
 from __future__ import annotations
@@ -25,12 +31,16 @@ from dataclasses import dataclass, field, replace
 
 ROOT = 1
 CAPACITY_BYTES = 256 << 20
-"""Enough for a full store with its write-ahead log and history, and small enough for a test to fill."""
+"""The default size of the file system.
+
+It has room for a full configuration store with its write-ahead log and history, but is small enough for a
+test to fill.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Inode:
-    """The journalled data of a file, directory or symbolic link. Times are in nanoseconds."""
+    """The metadata of a file, directory or symbolic link. Times are in nanoseconds."""
 
     mode: int
     uid: int
@@ -47,17 +57,24 @@ class Inode:
 
 @dataclass(slots=True)
 class Content:
-    """A file's bytes, and the ranges that differ from the disk."""
+    """A file's current bytes, and the byte ranges that were written since the last sync."""
 
     data: bytearray = field(default_factory=bytearray)
     dirty: list[tuple[int, int]] = field(default_factory=list)
     kept: int = 0
-    """The file's shortest length since the last sync. The content on disk beyond it was truncated."""
+    """The shortest length that the file has had since the last sync.
+
+    The next sync first truncates the durable copy to this length.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """The changes that a sync writes to the disk: a file's ranges, and all names if any changed."""
+    """The data that one sync must make durable.
+
+    ``ranges`` are the changed parts of the synced file. ``names`` has all inodes of the file system, or is
+    ``None`` if no metadata has changed.
+    """
 
     ino: int
     kept: int
@@ -68,7 +85,10 @@ class Change:
 
 
 class LossyDisk:
-    """The file system as programs see it. ``sync`` returns what must be made durable. Raises ``OSError``."""
+    """The file system as programs see it, including unsynced changes.
+
+    ``sync`` returns what must be made durable. The methods raise ``OSError``.
+    """
 
     def __init__(
         self, names: Mapping[int, Inode], contents: Mapping[int, bytes], capacity: int = CAPACITY_BYTES
@@ -135,9 +155,9 @@ class LossyDisk:
         self._set_entry(parent, name, ino)
 
     def remove(self, parent: int, name: str, *, directory: bool) -> int:
-        """Remove a name and return its inode, which stays until ``forget``.
+        """Remove a directory entry and return its inode number. The inode stays until ``forget`` is called.
 
-        Raises ``ENOTEMPTY`` and others.
+        Raises ``ENOTEMPTY``, ``ENOENT``, ``ENOTDIR`` or ``EISDIR``.
         """
         ino = self.find(parent, name)
         inode = self.inode(ino)
@@ -181,11 +201,14 @@ class LossyDisk:
         self._names_dirty = True
 
     def read(self, ino: int, offset: int, length: int) -> bytes:
-        """Returns bytes of a file, fewer at its end."""
+        """Returns ``length`` bytes of a file from ``offset`` on, or fewer if the file ends earlier."""
         return bytes(self._content(ino).data[offset : offset + length])
 
     def write(self, ino: int, offset: int, data: bytes) -> int:
-        """Write bytes, with zeros in a gap, and return their count. Raises ``ENOSPC`` without enough room."""
+        """Write bytes to a file and return their count. Raises ``ENOSPC`` if there is not enough room.
+
+        If ``offset`` is beyond the end of the file, the gap is filled with zeros.
+        """
         content = self._content(ino)
         old = len(content.data)
         self._take(offset + len(data) - old)
@@ -212,7 +235,7 @@ class LossyDisk:
     def sync(self, ino: int) -> Change:
         """Returns what a sync of ``ino`` must make durable.
 
-        The caller writes it before it reports success.
+        The caller must save this change before reporting that the sync has succeeded.
         """
         self.inode(ino)
         names = dict(self._inodes) if self._names_dirty else None
@@ -226,7 +249,10 @@ class LossyDisk:
         return change
 
     def forget(self, ino: int) -> bool:
-        """Remove an inode that has no name and is not open. Returns whether it was removed."""
+        """Remove an inode if no directory entry refers to it, and return whether it was removed.
+
+        The caller must make sure that the file is not open.
+        """
         if ino == ROOT or ino not in self._inodes or self._has_name(ino):
             return False
         del self._inodes[ino]

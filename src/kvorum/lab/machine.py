@@ -1,6 +1,7 @@
 """Runs one machine of a lab: creates its files, connects its network, boots it and cuts its power.
 
-This runs inside the lab's own namespaces (see ``supervisor``), so all its mounts and processes end with them.
+This code runs inside the lab's own namespaces (see ``supervisor``). When those namespaces end, all the
+machine's mounts and processes end too.
 """
 
 from __future__ import annotations
@@ -40,7 +41,11 @@ class MachineRuntime:
         cgroup: Cgroup,
         reset: Callable[[], Awaitable[None]],
     ) -> None:
-        """``reset`` cuts the machine's power and boots it again."""
+        """Set up a machine that is off.
+
+        The machine's watchdog calls ``reset`` when it expires. That function must cut the power and boot the
+        machine again.
+        """
         self.machine = machine
         self.leader: int | None = None
         self.state = "off"
@@ -152,7 +157,8 @@ class MachineRuntime:
         self.state = "running"
 
     async def _boot(self) -> None:
-        if not await asyncio.to_thread(self._cgroup.clear, _KILL_S):  # processes that entered late may remain
+        # A command that entered the machine while it went down may still be in the control group.
+        if not await asyncio.to_thread(self._cgroup.clear, _KILL_S):
             raise DeadlineExceeded(
                 f"the old processes of {self.machine.name} did not end within {_KILL_S:g} s"
             )
@@ -225,10 +231,10 @@ class MachineRuntime:
                 sys.stderr.write(f"{self.machine.name} did not come back from its reboot: {error}\n")
 
     async def cut(self) -> None:
-        """Cut the power: kill every process at once and lose the lossy disk's unsynced writes.
+        """Cut the power: kill every process at once. With ``--lossy``, unsynced writes are lost too.
 
-        The network is disconnected first. Otherwise the kernel would close the dead processes' connections
-        properly, and the peers would notice, unlike at a power cut.
+        The network is disconnected first. Otherwise the kernel would close the connections of the killed
+        processes, and the peers would notice at once. A real power cut gives them no such signal.
         """
         self.watchdog.disarm()
         if self._watch:
@@ -297,7 +303,10 @@ class MachineRuntime:
         await run("ip", "-n", name, "-batch", "-", text=plan.interfaces_setup(self.machine))
 
     async def _unplug(self) -> None:
-        """Remove the ports, the network namespace and the lossy disk. Missing ones are skipped."""
+        """Remove the machine's switch ports and network namespace, and unmount its lossy file system.
+
+        Anything that is already gone is skipped.
+        """
         if self._lossy:
             with suppress(ProcessLookupError):
                 self._lossy.kill()
@@ -313,7 +322,10 @@ class MachineRuntime:
 
 
 async def run(*argv: str, text: Sequence[str] | None = None) -> None:
-    """Run a tool of the host with the lines of ``text`` as input. Raises ``KvorumError`` with its output."""
+    """Run a program on the host, with the lines of ``text`` as its input.
+
+    If it fails, ``KvorumError`` is raised with its output.
+    """
     process = await asyncio.create_subprocess_exec(
         *argv,
         stdin=asyncio.subprocess.PIPE if text is not None else asyncio.subprocess.DEVNULL,

@@ -1,4 +1,4 @@
-"""The command that boots a machine of a lab, and the files that it gets before its first boot. Pure."""
+"""Generates the command that boots a lab machine, and the files that set up the machine. Pure."""
 
 from __future__ import annotations
 
@@ -28,10 +28,10 @@ WATCHDOG = Path("/var/lib/lab-watchdog/device")
 
 
 def nspawn_argv(machine: Machine, places: Places, *, lossy: bool, devices: tuple[str, ...]) -> list[str]:
-    """Returns the command that boots a machine. ``devices`` are the host's device nodes it may use.
+    """Returns the command that boots a machine. ``devices`` lists the host's devices that it may use.
 
-    The machine has no CAP_SYS_TIME. The kernel has only one clock, so ``date -s`` in a node would set the
-    host's.
+    The machine does not get CAP_SYS_TIME. The kernel has only one clock, so ``date -s`` in a node would set
+    the host's clock too.
     """
     own = places.machine(machine.name)
     argv = [
@@ -69,8 +69,8 @@ def nspawn_argv(machine: Machine, places: Places, *, lossy: bool, devices: tuple
 
 
 # On a server, corosync runs with real-time priority and has processors to itself. In the lab, several nodes
-# share the processors, and their corosync processes would slow everything else down: a write took three times
-# as long.
+# share the processors, so real-time priority is disabled. With it, the corosync processes slow everything
+# else down, and a write takes three times as long.
 _COROSYNC_PRIORITY = "[Service]\nCapabilityBoundingSet=~CAP_SYS_NICE\nNice=-15\n"
 _ZFS_UNIT = """\
 [Unit]
@@ -114,10 +114,10 @@ class File:
 
 
 def machine_files(machine: Machine, plan: Plan, password_hash: str, machine_id: str) -> Mapping[str, File]:
-    """Returns the files, by path, that turn the cached root into this machine.
+    """Returns the files that are specific to this machine, such as etc/hostname, by their paths.
 
-    ``password_hash`` is in crypt(3)'s form, and ``machine_id`` has 32 hex digits (machine-id(5)). The caller
-    sets root's password in /etc/shadow.
+    The caller writes them over the cached root file system, and sets root's password in /etc/shadow.
+    ``password_hash`` is in the format of crypt(3), and ``machine_id`` has 32 hex digits (machine-id(5)).
     """
     files = {
         "etc/hostname": File(f"{machine.name}\n"),
@@ -140,12 +140,15 @@ def machine_files(machine: Machine, plan: Plan, password_hash: str, machine_id: 
 
 
 def masked_units() -> tuple[str, ...]:
-    """Returns units that a lab machine does not need and that would slow down its boot."""
+    """Returns the systemd units to mask. A lab machine does not need them, and they would slow its boot."""
     return _QUIET_UNITS
 
 
 def with_root_password(shadow: str, password_hash: str) -> str:
-    """Returns the text of /etc/shadow with another root password. Raises ``ValueError`` without root."""
+    """Returns the text of /etc/shadow with root's password replaced.
+
+    Raises ``ValueError`` if the text has no line for root.
+    """
     lines = shadow.splitlines()
     for index, line in enumerate(lines):
         if line.startswith("root:"):

@@ -28,7 +28,10 @@ def _serve() -> Command:
 
 
 def _group(name: str, group: click.Group) -> Iterator[Command]:
-    """Yields the options that stand before a subcommand, if there are any, then the subcommands."""
+    """Yields the man page entries for a group of commands, such as ``kvorum lab``.
+
+    If the group has options of its own, an entry for them comes first. One entry for each subcommand follows.
+    """
     if own := _options(group):
         yield Command(f"{name} [OPTIONS] <COMMAND>", _one_line(group.help), own)
     for word, command in sorted(group.commands.items()):

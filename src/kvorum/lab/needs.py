@@ -1,7 +1,7 @@
 """Checks whether this host can run a lab, and describes the first obstacle in one sentence.
 
-``main`` checks only for obstacles that no package can remove. It needs nothing but Python's standard library,
-so that ``make lab`` can call it before anything is installed.
+``main`` checks only for obstacles that installing a package can't fix. It needs nothing but Python's standard
+library, so that ``make lab`` can call it before anything is installed.
 """
 
 from __future__ import annotations
@@ -25,7 +25,10 @@ _TOOLS = {
 }
 
 _CAPABILITIES = {12: "CAP_NET_ADMIN", 21: "CAP_SYS_ADMIN"}
-"""Bits of CapEff (capabilities(7)). Root in containers often lacks these."""
+"""The capabilities that a lab needs, by their bit in CapEff (capabilities(7)).
+
+In a container, root often lacks them.
+"""
 _CONTAINER_MARKS = ("/run/systemd/container", "/.dockerenv", "/run/.containerenv")
 
 
@@ -78,7 +81,7 @@ def _makes_namespaces() -> bool:
 
 
 def missing(host: Host) -> str | None:
-    """Returns the first obstacle to a lab on this host as a sentence, if any."""
+    """Returns a message that says why this host can't run a lab, or ``None`` if it can."""
     if found := impossible(host):
         return found
     absent = [tool for tool in _TOOLS if tool not in host.tools]
@@ -92,7 +95,7 @@ def missing(host: Host) -> str | None:
 
 
 def impossible(host: Host) -> str | None:
-    """Returns the first obstacle that no package can remove as a sentence, if any."""
+    """Returns a message about the first obstacle that installing a package can't fix, or ``None``."""
     if host.uid != 0:
         return "The lab needs root. Run it with sudo."
     if lacking := [name for bit, name in _CAPABILITIES.items() if not host.capabilities >> bit & 1]:
@@ -128,7 +131,10 @@ def impossible(host: Host) -> str | None:
 
 
 def main() -> int:
-    """Print the obstacle that no package can remove and return 1, or return 0 if there is none."""
+    """Check for obstacles that installing a package can't fix.
+
+    If there is one, print it and return 1. Otherwise return 0.
+    """
     if lack := impossible(look()):
         print(lack, file=sys.stderr)
         return 1

@@ -1,4 +1,4 @@
-"""Defines a lab: its machines, their addresses, and their places on the host's disk. Pure.
+"""Defines a lab: its machines, their addresses, and their directories on the host. Pure.
 
 Three networks connect the machines. Links 0 and 1 are for Corosync (198.18.10.0/24 and 198.18.11.0/24, from
 the range that RFC 2544 reserves for tests). The guests' network (198.18.12.0/24) is connected to each node's
@@ -14,7 +14,7 @@ from pathlib import Path
 LINKS = (0, 1)
 """The networks that carry Corosync's links."""
 GUEST_NETWORK = 2
-"""The network whose port in each node belongs to vmbr0."""
+"""The guests' network. Each node connects it to its bridge vmbr0."""
 NETWORKS = (*LINKS, GUEST_NETWORK)
 LAB_HOST = 254
 """The last octet of the lab's own address in each network."""
@@ -91,7 +91,11 @@ class Machine:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """A lab of ``nodes`` nodes n1, n2, … and ``plain`` machines p1, … without Kvorum."""
+    """The machines that a lab should have.
+
+    ``nodes`` is the number of Kvorum nodes (n1, n2, …). ``plain`` is the number of Debian machines without
+    Kvorum (p1, p2, …).
+    """
 
     nodes: int = 3
     plain: int = 0
@@ -116,14 +120,17 @@ class Plan:
 
 @dataclass(frozen=True, slots=True)
 class Places:
-    """The directories for a lab's state and for its machines' disks. ``down`` removes both."""
+    """A lab's two directories on the host. ``kvorum lab down`` removes both.
+
+    ``state`` holds the supervisor's files, and ``machines`` holds the disks of the machines.
+    """
 
     state: Path = Path("/run/kvorum-lab")
     machines: Path = Path("/var/lib/kvorum-lab")
 
     @classmethod
     def under(cls, directory: Path) -> Places:
-        """Returns places below one directory, for a second lab on the same host."""
+        """Returns a lab's directories below ``directory``, so that a second lab can run on the same host."""
         return cls(directory / "run", directory / "machines")
 
     @property
@@ -133,7 +140,7 @@ class Places:
 
     @property
     def record(self) -> Path:
-        """The JSON file with the settings that the lab was started with, and the pid of its init."""
+        """The JSON file that records the lab's settings and the pid of the lab's init process."""
         return self.state / "lab.json"
 
     @property
@@ -174,12 +181,12 @@ class MachinePlaces:
 
     @property
     def root(self) -> Path:
-        """The mount point of the overlay, in the lab's mount namespace only."""
+        """The mount point of the machine's root overlay. The mount is visible only in the lab's namespace."""
         return self.base / "root"
 
     @property
     def upper(self) -> Path:
-        """The files that the machine changed or added over the cached root."""
+        """The overlay's upper directory, with the files that the machine has changed or added."""
         return self.base / "upper"
 
     @property
@@ -248,8 +255,9 @@ def hosts(machines: tuple[Machine, ...]) -> str:
 def switch_setup() -> list[str]:
     """Returns lines of ``ip -batch`` that create the switch's three bridges in the lab's network namespace.
 
-    The bridges have fixed MAC addresses. Otherwise a bridge's address would change when a port is removed,
-    and the machines' answers to the host would be lost until they notice.
+    The bridges get fixed MAC addresses, because a bridge may otherwise change its address when a port is
+    removed. The machines would keep sending to the old address for a while, and their answers to the host
+    would be lost.
     """
     lines = ["link set lo up"]
     for network in NETWORKS:

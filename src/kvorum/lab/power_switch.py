@@ -1,7 +1,7 @@
-"""The lab's power switch: each node can switch the others off and on, as if through their BMCs.
+"""Simulates a power switch, with which each node can turn the others off and on, as if through their BMCs.
 
-A node sees a unix socket. It writes ``off n3``, ``on n3`` or ``status n3``, and reads ``on``, ``off`` or a
-sentence that says what is wrong. The fence agent ``fence_lab`` uses it.
+The switch is a unix socket in each node, which the fence agent ``fence_lab`` uses. A client writes a line
+such as ``off n3``, ``on n3`` or ``status n3``. The answer is ``on``, ``off`` or an error message.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Gives a lab's cluster a QDevice on one of its plain machines, as the how-to does."""
+"""Sets up a QDevice for a lab's cluster, as a user would. Its server is a machine without Kvorum."""
 
 from __future__ import annotations
 

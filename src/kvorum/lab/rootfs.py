@@ -1,10 +1,11 @@
-"""Builds and caches Debian root file systems, for the lab's machines and for building the package.
+"""Builds and caches Debian root file systems ("roots"), for the lab's machines and for building the package.
 
-A root's cache key is a hash of its package list and of Kvorum's .deb. A root is built in two layers. The base
-has Debian's packages, including the dependencies of Kvorum's .deb, and takes half a minute. A copy of the
-base with the .deb installed takes seconds.
+A root is built in two layers. The base layer has Debian's packages, including the dependencies of Kvorum's
+.deb, and takes half a minute to build. The second layer is a copy of the base with the .deb installed, and
+takes seconds. A root's cache key is a hash over its package list and Kvorum's .deb.
 
-A root gets its name only when it is complete. Builders wait for each other.
+A root is built under a temporary name, and renamed when it is complete. Only one process builds at a time,
+and the others wait.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ SUITE = "trixie"
 MIRROR = "http://deb.debian.org"
 """The source of Debian's packages, unless ``KVORUM_DEBIAN_MIRROR`` names another."""
 REPOSITORY = "usr/share/kvorum-lab/packages"
-"""The directory in a root with packages that the apt of its machines can install."""
+"""The path of a local apt repository inside a root. Machines can install packages from it offline."""
 KEPT = 2
 """The number of roots that stay in the cache, for each variant and layer."""
 FORMAT = 1
@@ -76,10 +77,11 @@ def cached_root(
     """Returns a read-only Debian 13 root with ``packages`` and ``deb`` installed, and builds it if needed.
 
     ``offered`` packages are not installed. They are stored with their dependencies in a repository inside the
-    root (``REPOSITORY``). Machines have no network, but their apt can install these packages.
+    root (``REPOSITORY``). Machines can't reach a Debian mirror, but their apt can install these packages.
 
-    ``variant`` names the kind of root (``node``, ``plain``, ``build``). The root is not removed before this
-    process ends. Of the unused roots of a variant, the ``KEPT`` most recently used stay.
+    ``variant`` names the kind of root (``node``, ``plain``, ``build``). The returned root stays in the cache
+    at least until this process ends. For each variant, the cache keeps the ``KEPT`` most recently used roots
+    and all that are in use.
 
     Raises ``RootError``.
     """
@@ -118,7 +120,10 @@ def key(variant: str, packages: Sequence[str], deb: Path | None) -> str:
 
 
 def dependencies(deb: Path) -> list[str]:
-    """Returns the Debian packages on which ``deb`` depends, as ``names_in`` does. Raises ``RootError``."""
+    """Returns the names of the Debian packages that ``deb`` depends on (see ``names_in``).
+
+    Raises ``RootError``.
+    """
     fields = _run(["dpkg-deb", "--field", str(deb), "Depends", "Pre-Depends"], f"'{deb}' can't be read")
     return names_in(fields)
 
@@ -243,7 +248,7 @@ def _fetching(offered: Sequence[str]) -> list[str]:
 
 
 def _index(folder: Path) -> None:
-    """Turn a folder of packages into a repository for the source line of ``apt_source``."""
+    """Write the index ``Packages`` for a folder of .deb files, so that apt can use it as a repository."""
     entries = []
     for package in sorted(folder.glob("*.deb")):
         if "%" in package.name:  # apt would decode the %3a that stands for an epoch's colon
@@ -265,7 +270,10 @@ def _install(base: Path, root: Path, variant: str, deb: Path, tell: Callable[[st
 
 
 def _run(command: Sequence[str], cause: str, environment: dict[str, str] | None = None) -> str:
-    """Run a command and return its output. Raises ``RootError`` with the cause and the last lines."""
+    """Run a command and return its output.
+
+    If it fails, ``RootError`` is raised with ``cause`` and the last lines of the output.
+    """
     try:
         done = subprocess.run(
             command,
@@ -289,7 +297,11 @@ def _run(command: Sequence[str], cause: str, environment: dict[str, str] | None 
 
 
 def _remove_old(folder: Path, variant: str, keep: set[Path]) -> None:
-    """Remove old roots, except each layer's ``KEPT`` newest, those in ``keep``, and held or mounted ones."""
+    """Remove a variant's old roots from the cache.
+
+    The ``KEPT`` newest roots of each layer stay. So do the roots in ``keep``, and those that a process has
+    locked or mounted.
+    """
     mounted = _mounted()
     for layer in ("base", "deb"):
         found = sorted(
@@ -301,7 +313,10 @@ def _remove_old(folder: Path, variant: str, keep: set[Path]) -> None:
 
 
 def _mounted() -> str:
-    """Returns all processes' mount tables as one text, to find roots that are mounted but not held."""
+    """Returns the mount tables of all processes as one text.
+
+    The text reveals roots that are still mounted although no process has locked them in the cache.
+    """
     tables: dict[str, str] = {}
     for process in Path("/proc").glob("[0-9]*"):
         try:

@@ -1,12 +1,12 @@
-"""The supervisor of a running lab: the process that owns all its machines, in its own namespaces.
+"""Runs the supervisor, the process that owns all machines of a lab.
 
-``main`` first leaves the host's mount, network and process namespaces. So every mount, link and process of
-the lab ends when the namespaces' init is killed. On the host there are only a control group, two directories
-and a listening socket, which ``down`` removes.
+``main`` first moves into new mount, network and PID namespaces. Killing the init process of that PID
+namespace therefore ends every mount, network link and process of the lab. The host itself only gets a control
+group, two directories and a listening socket. ``kvorum lab down`` removes them.
 
-The supervisor answers requests on ``Places.socket``. A request is a line of JSON, and so is its answer. Then
-the connection is closed. An answer may carry a descriptor: a pidfd for entering a machine, or a socket in the
-lab's network.
+The supervisor answers one request per connection on ``Places.socket``. The request and the answer are each
+one line of JSON. An answer may carry a file descriptor, which is either a pidfd for entering a machine or a
+socket in the lab's network.
 """
 
 from __future__ import annotations
@@ -256,7 +256,7 @@ async def _serve(order: dict[str, object], report: int, page: int | None) -> Non
     roots = order["roots"]
     assert isinstance(roots, dict)
     for root in roots.values():
-        cache.hold(Path(root))  # held even while all machines are off, because they boot from it again
+        cache.hold(Path(root))  # keep it cached, because a machine that is off boots from it again
     try:
         await supervisor.up(
             {k: Path(v) for k, v in roots.items()}, kernel.password_hash(places.password.read_text().strip())
@@ -293,7 +293,7 @@ def _prepare_namespaces() -> None:
 
 
 def _be_init(child: int) -> int:
-    """Reap ended processes, as the first process of a namespace must, until ``child`` has ended."""
+    """Act as the init of a PID namespace: reap processes until ``child`` exits, and return its status."""
     while True:
         pid, status = os.wait()
         if pid == child:

@@ -1,11 +1,12 @@
-"""Runs a virtual machine with its own kernel, for tests that can't share the host's kernel like lab nodes.
+"""Runs a virtual machine for tests that need their own kernel, which the lab's nodes don't have.
 
     with Vm(build(root), folder) as vm:
         vm.run("modprobe", "softdog")
         vm.python("import kvorum; print(kvorum.__file__)")
 
 The machine has a lab node's root file system and Debian's kernel, but no systemd, udev or network. QEMU
-emulates the processor (TCG), so neither /dev/kvm nor root is needed. All changes are lost when it ends.
+emulates the processor (TCG), so neither /dev/kvm nor root privileges are needed. All changes are lost when
+the machine stops.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from kvorum.lab.vm_image import VmImage
 PROGRAM = "qemu-system-x86_64"
 PYTHON = "/usr/lib/kvorum/bin/python"
 BOOT_S = 180.0
-"""The longest time for a boot in seconds. It usually takes ten, and much longer on a busy host."""
+"""The time limit for a boot, in seconds. Booting usually takes ten, but a busy host needs much longer."""
 COMMAND_S = 120.0
 _POLL_S = 0.05
 _KERNEL_ARGUMENTS = (
@@ -40,7 +41,7 @@ _KERNEL_ARGUMENTS = (
 
 
 class VmError(KvorumError):
-    """The machine did not boot or went down, or a command failed or did not end in time."""
+    """The virtual machine failed to boot or went down, or a command in it failed or timed out."""
 
 
 class KernelPanic(VmError):
@@ -48,7 +49,10 @@ class KernelPanic(VmError):
 
 
 class Vm:
-    """A running machine. Its socket, its console's output and QEMU's events are in ``folder``."""
+    """A running virtual machine.
+
+    ``folder`` holds the guest agent's socket, the console's output and QEMU's events.
+    """
 
     def __init__(self, image: VmImage, folder: Path, memory_mib: int = 768) -> None:
         self._console, self._events = folder / "console", folder / "events"
@@ -93,8 +97,9 @@ class Vm:
     ) -> CompletedProcess[str]:
         """Run a command as root and wait until it has ended. Use ``tee`` and ``cat`` to copy files.
 
-        Background processes must not inherit the command's output. Raises ``VmError`` if the machine goes
-        down or the command times out, and, with ``check``, if the exit status is not 0.
+        A background process that the command starts must redirect its own output. Raises ``VmError`` if the
+        machine goes down or the command times out. With ``check``, a nonzero exit status raises ``VmError``
+        too.
         """
         done = asyncio.run(self._run(command, input, timeout_s))
         if check and done.returncode:
@@ -172,7 +177,7 @@ class Vm:
         return [json.loads(line) for line in lines if line.startswith("{")]
 
     def _last_words(self) -> str:
-        """Returns the end of the kernel's output, or of QEMU's if the kernel did not start."""
+        """Returns the last lines on the console, or QEMU's last output if the kernel did not start."""
         for file in (self._console, self._events):
             if file.exists() and (lines := file.read_text(errors="replace").split("\n")[-10:]) != [""]:
                 return "\n".join(lines)
@@ -180,7 +185,7 @@ class Vm:
 
 
 def arguments(image: VmImage, folder: Path, memory_mib: int) -> list[str]:
-    """Returns QEMU's command line. The machine ends when it reboots, or when its parent process ends."""
+    """Returns QEMU's command line. QEMU exits when the machine reboots, or when its parent process ends."""
     return [
         *("setpriv", "--pdeathsig", "KILL", PROGRAM),
         *("-machine", "q35", "-accel", "tcg", "-cpu", "max,la57=off", "-smp", "1", "-m", str(memory_mib)),

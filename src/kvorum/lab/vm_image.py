@@ -1,9 +1,9 @@
 """Builds the disks, the kernel and the initramfs of a ``vm.Vm``.
 
-The machine has two disks, which it only reads. One is a lab node's root file system. The other has Debian's
-kernel modules and the packages of ``PACKAGES``, which nodes of the lab lack. The initramfs joins them with a
-file system in memory (overlayfs), so the machine starts with the same files each time. If the second
-disk has the folder ``INSTEAD``, its files replace those of the node.
+The machine has two read-only disks. The first is a lab node's root file system. The second has what lab nodes
+lack: Debian's kernel modules and the packages in ``PACKAGES``. The initramfs combines both disks with a
+writable layer in memory (overlayfs), so the machine starts with the same files each time. If the second disk
+has the folder ``INSTEAD``, the files in that folder replace the node's files.
 
 The packages are unpacked, not installed. This needs neither a mount nor initramfs-tools.
 """
@@ -36,7 +36,10 @@ PACKAGES = (
     "ksmbd-tools",
 )
 UNUSED = ("systemd", "udev", "initramfs-tools", "linux-image-cloud-amd64", "dracut", "perl", "python3")
-"""Dependencies that are not unpacked, since nodes have them or only an installation needs them."""
+"""Dependencies that are not unpacked.
+
+Nodes already have some of them. The others are needed only to install packages.
+"""
 EARLY_MODULES = ("virtio_blk", "ext4", "overlay")
 INSTEAD = "instead"
 INIT = Path(__file__).with_name("vm_init")
@@ -58,9 +61,12 @@ class VmImage:
 def build(root: Path, say: Say = lambda line: None, *, zfs: bool = False) -> VmImage:
     """Returns the image for a node's root file system, from the cache or newly built.
 
-    Building takes ten seconds for a new root, and a minute with downloads for the first. The name of ``root``
-    must identify its content, as for the lab's cached roots. With ``zfs``, the machine has ZFS and
-    udev. The first build of ZFS's modules takes ten minutes of processor time.
+    The very first build downloads packages and takes a minute. After that, each new root takes ten seconds.
+    The directory name of ``root`` is the cache key, so it must change whenever the content does. The lab's
+    cached roots have such names.
+
+    With ``zfs``, the machine also has ZFS and udev. The first build of ZFS's modules takes ten minutes of
+    processor time.
 
     Raises ``RootError``, ``FetchFailed`` or ``OSError``.
     """
@@ -76,7 +82,10 @@ def build(root: Path, say: Say = lambda line: None, *, zfs: bool = False) -> VmI
 
 
 def _kept(kind: str, key: str, make: Callable[[Path], None], say: Say) -> Path:
-    """Returns a folder of the cache, filled by ``make`` if it is new. This process holds it."""
+    """Returns the cache folder for ``kind`` and ``key``. If it is missing, ``make`` is called to fill it.
+
+    The folder is locked against removal until this process ends.
+    """
     images = place() / "images"
     folder = images / f"{kind}-{key}"
     if hold(folder):
@@ -87,7 +96,10 @@ def _kept(kind: str, key: str, make: Callable[[Path], None], say: Say) -> Path:
 
 
 def _fill(kind: str, folder: Path, make: Callable[[Path], None]) -> None:
-    """Make a folder of the cache if it is new, hold it, and remove old ones. Needs ``alone``."""
+    """Create a cache folder with ``make`` if it is missing, and lock it against removal.
+
+    Old folders of the same kind are removed. The caller must have the cache's exclusive lock (``alone``).
+    """
     images = folder.parent
     if not folder.is_dir():
         with tempfile.TemporaryDirectory(prefix=".building-", dir=images) as scratch:
@@ -118,7 +130,10 @@ def _make_kernel(apt: Apt, folder: Path, say: Say, *, zfs: bool) -> None:
 
 
 def _add_zfs(apt: Apt, root: Path, tree: Path, say: Say) -> None:
-    """Add ZFS's programs, which replace the node's zfs-fuse, and its modules. Needs ``alone``."""
+    """Add ZFS's kernel modules and programs to ``root``. The programs replace those of the node's zfs-fuse.
+
+    The caller must have the cache's exclusive lock (``alone``).
+    """
     chosen = [each for each in apt.closure(vm_zfs.PROGRAMS) if each.partition("=")[0] in vm_zfs.PROGRAMS]
     apt.unpack(chosen, root / INSTEAD)
     versions = hashlib.sha256("\n".join(vm_zfs.versions(apt)).encode()).hexdigest()[:16]
@@ -132,7 +147,10 @@ def _add_zfs(apt: Apt, root: Path, tree: Path, say: Say) -> None:
 
 
 def _index_modules(root: Path, version: str) -> None:
-    """Run the unpacked depmod with its own loader and libraries, since the host may have none."""
+    """Index the kernel modules with depmod.
+
+    The host may lack depmod, so the unpacked copy is run with its own loader and libraries.
+    """
     loader, libraries = root / "usr/lib64/ld-linux-x86-64.so.2", root / "usr/lib/x86_64-linux-gnu"
     by_loader = [str(loader), "--argv0", "depmod", "--library-path", str(libraries)]
     run([*by_loader, str(root / "usr/bin/kmod"), "--basedir", str(root), version], _TIMEOUT_S)

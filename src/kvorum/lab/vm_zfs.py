@@ -14,9 +14,9 @@ from pathlib import Path
 from kvorum.lab.guest.packages import Apt, run
 
 COMPONENTS = "main contrib"
-"""The parts of Debian's archive with ZFS and what it needs."""
+"""The components of the Debian archive that contain ZFS and its dependencies."""
 PROGRAMS = ("zfsutils-linux", "libnvpair3linux", "libuutil3linux", "libzfs6linux", "libzpool6linux", "udev")
-"""The packages that a machine with ZFS needs in addition. udev creates the links in /dev/zvol."""
+"""The extra packages for a machine with ZFS. udev is among them because it creates the links in /dev/zvol."""
 SOURCE = "zfs-dkms"
 HEADERS = "linux-headers-cloud-amd64"
 MODULES = ("spl", "zfs")
@@ -37,7 +37,10 @@ make --jobs="$(nproc)"
 
 
 def versions(apt: Apt) -> list[str]:
-    """Returns what identifies the modules: ``NAME=VERSION`` of the source and of the kernel's headers."""
+    """Returns ``NAME=VERSION`` for the ZFS source package and for the kernel's header packages.
+
+    Together, these versions identify a build of the modules.
+    """
     return [each for each in apt.closure([SOURCE, HEADERS]) if each.startswith((SOURCE, "linux-headers-"))]
 
 
@@ -52,7 +55,7 @@ def make_modules(apt: Apt, folder: Path) -> None:
             os.mknod(root / "dev" / name, stat.S_IFCHR | 0o666, os.makedev(*number))
         (root / "tmp").mkdir(exist_ok=True)
         (root / "usr/bin/awk").symlink_to("mawk")
-        # pahole turns debug information into type information. The modules get neither.
+        # Disable pahole, which derives type information from debug information. The modules need neither.
         (root / "usr/bin/pahole").unlink()
         (root / "usr/bin/pahole").symlink_to("true")
         environment = {"PATH": "/usr/sbin:/usr/bin", "HOME": "/root", "LC_ALL": "C.UTF-8", "KCFLAGS": "-g0"}

@@ -1,8 +1,8 @@
-"""Simulates a machine's hardware watchdog, in the lab's supervisor. It can reset a machine that is frozen.
+"""Simulates a machine's hardware watchdog. It runs in the supervisor, so it can reset even a frozen machine.
 
 The machine uses a unix socket instead of /dev/watchdog (``kvorum.ha.daemons.watchdog``). It regularly sends
-the line ``feed SECONDS``, and ``close`` to disarm the watchdog. If the connection ends without ``close``, the
-watchdog stays armed.
+the line ``feed SECONDS``, which restarts the timer. The line ``close`` disarms the watchdog. If the
+connection ends without ``close``, the watchdog stays armed.
 """
 
 from __future__ import annotations

@@ -62,10 +62,11 @@ _PRINTERS = {
 
 
 def printer(entry: Entry) -> Printer:
-    """Returns the function that prints a command's result.
+    """Returns the function that formats a command's result.
 
-    The first choice is the ``output`` that the command declares, then the function listed under the command's
-    name, then the generic format. Dashes and underscores in ``output`` count as spaces.
+    The function is looked up by the ``output`` that the command declares. Dashes and underscores in
+    ``output`` count as spaces. If nothing is found, it is looked up by the command's name. The fallback is a
+    table for ``pvesh``, and the generic format for all other programs.
     """
     own = f"{entry.program} {entry.name}"
     source = _PRINTERS.get(entry.output.replace("_", " ").replace("-", " ")) or _PRINTERS.get(own)
@@ -88,8 +89,9 @@ def known(output: str) -> bool:
 def remarks(entry: Entry, answer: object) -> list[str]:
     """Returns the warnings to print after a command's result.
 
-    They report problems of guests and HA rules, and what HA can't do for a guest that was just added. They go
-    to stderr, because scripts compare all of stdout with a text such as ``status: running``.
+    They report problems with guests and HA rules. After ``ha-manager add``, they say what HA can't do for the
+    new guest. The warnings go to stderr, because scripts compare all of stdout with a text such as ``status:
+    running``.
     """
     if (entry.program, entry.name) == ("ha-manager", "add") and isinstance(answer, dict):
         return [f"WARN: {sentence}" for sentence in answer.get("warnings", ())]

@@ -20,5 +20,8 @@ def permissions(value: object, shown: Presentation) -> str:
 
 
 def ticket(value: object, shown: Presentation) -> str:
-    """``pveum ticket``: only the ticket, for a cookie or header. JSON and YAML show the whole answer."""
+    """``pveum ticket``: only the login ticket, ready for use in a cookie or an HTTP header.
+
+    The formats JSON and YAML show the API's whole answer instead.
+    """
     return f"{value.get('ticket', '')}\n" if isinstance(value, dict) else table(value, shown)

@@ -1,4 +1,4 @@
-"""Tables with borders, in Unicode if the terminal supports it, else with ``+-|``."""
+"""Draws tables with borders. The borders are Unicode lines if the terminal supports them, else ``+-|``."""
 
 from __future__ import annotations
 
@@ -28,7 +28,10 @@ def table(value: object, shown: Presentation) -> str:
 
 
 def visible_columns(rows: Sequence[dict[str, object]], declared: Sequence[str]) -> list[str]:
-    """Returns the columns that have a value in any row: the declared ones first, then the rest as found."""
+    """Returns the columns that have a value in at least one row.
+
+    The ``declared`` columns come first. The others follow in the order in which they appear in the rows.
+    """
     filled = {name: None for row in rows for name, item in row.items() if item is not None}
     return [n for n in declared if n in filled] + [n for n in filled if n not in declared]
 

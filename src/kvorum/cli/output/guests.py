@@ -14,7 +14,7 @@ _MIB, _GIB = 1 << 20, 1 << 30
 
 
 def listing(value: object, shown: Presentation) -> str:
-    """``qm list``: one line per guest, by VM id; nothing if there are no guests."""
+    """``qm list``: one line per guest, sorted by VM id. The output is empty if there are no guests."""
     rows = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
     if not rows:
         return ""
@@ -111,7 +111,7 @@ def snapshots(value: object, shown: Presentation) -> str:
 
 
 def leftovers(value: object, shown: Presentation) -> str:
-    """``qm disk leftovers``: one line of explanation for each leftover found on this node."""
+    """``qm disk leftovers``: one line for each item that an interrupted operation or a former guest left."""
     rows = value if isinstance(value, list) else []
     return (
         "".join(f"{row['why']}\n" for row in rows if isinstance(row, dict)) or "no leftovers on this node\n"

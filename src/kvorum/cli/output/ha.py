@@ -37,7 +37,7 @@ _THEN = {
 
 
 def outlook(value: object, shown: Presentation) -> str:
-    """``ha-manager outlook``: the consequences of each node's failure for its guests."""
+    """``ha-manager outlook``: for each node, what would happen to its guests if it failed."""
     rows = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
     text = ""
     for row in rows:
@@ -79,9 +79,10 @@ def _cell(value: object) -> str:
 
 
 def move(value: object, shown: Presentation) -> str:
-    """``ha-manager migrate`` and ``relocate``: lists the other guests that move with this one.
+    """``ha-manager migrate`` and ``relocate``: lists the other guests that move along with the given one.
 
-    Raises ``CommandFailure`` if an HA rule keeps the guest apart from a guest on the target.
+    Raises ``CommandFailure`` if an HA rule forbids the move, because the guest must stay apart from another
+    guest on the target node.
     """
     row = value if isinstance(value, dict) else {}
     sid, node = row.get("sid"), row.get("requested-node")
@@ -93,13 +94,19 @@ def move(value: object, shown: Presentation) -> str:
 
 
 def trouble(row: Mapping[str, object]) -> str:
-    """Returns the problem in a status row. The resource id is prepended if the message does not name it."""
+    """Returns the problem message from a row of the HA status.
+
+    The resource id is prepended if the message does not contain it.
+    """
     sentence, sid = str(row["kvorum-trouble"]), str(row.get("sid", ""))
     return sentence if sid in sentence else f"{sid}: {sentence}"
 
 
 def went_on(sid: str, how: Mapping[str, object]) -> str:
-    """Returns the message for a guest that failed over to a replica, with the seconds of lost data."""
+    """Returns the message for a guest that failed over to a replica.
+
+    The message says how many seconds of the guest's writes were lost.
+    """
     point = time.strftime("%F %T", time.localtime(int(str(how["point"]))))
     return (
         f"{sid} continued from its replica of {point}: the last {float(str(how['lost'])):.0f} s before "

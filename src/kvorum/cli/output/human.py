@@ -1,7 +1,7 @@
 """Converts the numbers of an answer to sizes, durations, percentages and times for people. Pure.
 
-``_BY_PATH`` lists these fields for each path of the API. Programs use ``--output-format json`` or
-``--human-readable 0``, which leave the numbers as they are.
+``_BY_PATH`` says which fields are converted for each path of the API. Programs use ``--output-format json``
+or ``--human-readable 0``, which leave the numbers as they are.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ def size(value: float) -> str:
 
 
 def duration(value: float) -> str:
-    """Returns seconds in days, hours, minutes and seconds: ``2d 3h 4s``."""
+    """Returns a number of seconds as a duration, such as ``2d 3h 4s``."""
     rest, parts = int(value), []
     for unit, length in (("d", 86400), ("h", 3600), ("m", 60), ("s", 1)):
         count, rest = divmod(rest, length)

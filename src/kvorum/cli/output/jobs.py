@@ -14,7 +14,7 @@ _STATUS = "%-10s %-10s %-20s %20s %20s %10s %10s %s\n"
 
 
 def replications(value: object, shown: Presentation) -> str:
-    """``pvesr list``: one line per replication job, by the guest's id."""
+    """``pvesr list``: one line per replication job, sorted by VM id."""
     text = _LIST % ("JobID", "Target", "Schedule", "Rate", "Enabled") if shown.header else ""
     for row in _by_guest(value):
         enabled = "no" if row.get("disable") else "yes"

@@ -1,4 +1,4 @@
-"""Shows a new join token: the command for the other node, and a QR code for the terminal."""
+"""Shows a new join token, both as a command to run on the joining node and as a QR code."""
 
 from __future__ import annotations
 

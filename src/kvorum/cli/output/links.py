@@ -1,4 +1,4 @@
-"""``pvecm link status``: the links and clocks as the nodes see them, and warnings."""
+"""Formats ``pvecm link status``: the state of Corosync's links, the nodes' clock offsets, and warnings."""
 
 from __future__ import annotations
 

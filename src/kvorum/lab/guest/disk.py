@@ -1,8 +1,8 @@
-"""Creates the test guest's disk: a boot record, a FAT partition with SYSLINUX, kernel and root, and the ring.
+"""Creates the test guest's disk, which has a boot partition and a partition for the guest's test writes.
 
     sector 0            boot code and partition table
     1 MiB .. 33 MiB     partition 1, FAT16: ldlinux.sys, vmlinuz, initrd, syslinux.cfg, startup.nsh
-    33 MiB .. 41 MiB    partition 2, no file system: the ring of numbers
+    33 MiB .. 41 MiB    partition 2, no file system: a ring buffer of numbers (see ``ring``)
 
 The tools (mtools, syslinux) write into a normal file, so this needs no mount and no loop device.
 """
@@ -59,15 +59,19 @@ def boot_record(code: bytes, partitions: tuple[Partition, ...]) -> bytes:
 
 
 def uefi_script(syslinux_cfg: str) -> str:
-    """Returns the script for a UEFI firmware's shell (startup.nsh). It starts the kernel like SYSLINUX."""
+    """Returns startup.nsh, a script for the UEFI shell.
+
+    The script boots the kernel with the same initrd and arguments as ``syslinux_cfg``.
+    """
     words = dict(line.split(None, 1) for line in syslinux_cfg.splitlines() if len(line.split(None, 1)) == 2)
     return f"fs0:\r\n{words['LINUX']} initrd={words['INITRD']} {words['APPEND']}\r\n"
 
 
 def make(raw: Path, root: Path, tools: Tools, files: dict[str, Path]) -> None:
-    """Write the disk to the file ``raw``. ``root`` has the unpacked packages; ``tools`` runs their programs.
+    """Write the guest's disk to the file ``raw``.
 
-    ``files`` maps a name in the FAT partition to its source. Raises ``FetchFailed``.
+    ``root`` is the directory with the unpacked Debian packages, and ``tools`` runs their programs. ``files``
+    maps each name in the FAT partition to the file to copy there. Raises ``FetchFailed``.
     """
     code = (root / "usr/lib/syslinux/mbr/mbr.bin").read_bytes()
     with raw.open("wb") as out:

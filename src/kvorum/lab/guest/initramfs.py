@@ -1,6 +1,7 @@
-"""Creates the test guest's root file system, a cpio archive in the kernel's "newc" format. Needs no root.
+"""Creates the test guest's root file system, a cpio archive in the kernel's "newc" format.
 
-Kernel documentation: Documentation/driver-api/early-userspace/buffer-format.rst.
+This needs no root privileges. The format is described in the kernel's
+Documentation/driver-api/early-userspace/buffer-format.rst.
 """
 
 from __future__ import annotations
@@ -15,7 +16,10 @@ from pathlib import Path
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """One file, directory (mode S_IFDIR), link (S_IFLNK, content its target) or character device."""
+    """A file, directory, symbolic link or character device in the archive.
+
+    ``mode`` includes the type, such as S_IFDIR. For a link, ``content`` is the target.
+    """
 
     mode: int
     content: bytes = b""
@@ -33,7 +37,10 @@ def link(target: str) -> Entry:
 
 
 def archive(entries: Mapping[str, Entry]) -> bytes:
-    """Returns the archive, with missing parent directories. The same entries give the same bytes."""
+    """Returns a cpio archive of the entries. Missing parent directories are added.
+
+    The same entries always give the same bytes.
+    """
     whole = {p: Entry(stat.S_IFDIR | 0o755) for p in _parents(entries)} | dict(entries)
     out = bytearray()
     for number, (path, entry) in enumerate(sorted(whole.items()), start=1):

@@ -1,6 +1,7 @@
-"""Fetches Debian packages for the test guest by apt, and unpacks them by dpkg-deb.
+"""Fetches Debian packages for the test guest with apt, and unpacks them with dpkg-deb.
 
-The host's package state is neither read nor changed. Only its keyring is used, to verify the downloads.
+The host's package state is neither read nor changed. Only the host's keyring is used, to verify the
+downloads.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ UNPACK_TIMEOUT_S = 600.0
 
 
 class FetchFailed(Exception):
-    """Packages could not be fetched or unpacked. The sentence names them and the cause."""
+    """Packages could not be fetched or unpacked. The message names the packages and the cause."""
 
 
 class Apt:
@@ -58,7 +59,10 @@ class Apt:
         return sorted(found)
 
     def unpack(self, packages: Sequence[str], root: Path) -> None:
-        """Fetch these ``NAME=VERSION`` and unpack them into ``root``. Raises ``FetchFailed``."""
+        """Fetch packages, given as ``NAME=VERSION``, and unpack them into ``root``.
+
+        Raises ``FetchFailed``.
+        """
         command = ["apt-get", "-qq", "--yes", "--download-only", "--no-install-recommends", "install"]
         self._run([*command, *packages], FETCH_TIMEOUT_S)
         root.mkdir(parents=True, exist_ok=True)
@@ -89,7 +93,10 @@ def _merge_usr(root: Path) -> None:
 
 
 def run(command: Sequence[str], timeout_s: float, environment: dict[str, str] | None = None) -> str:
-    """Run a program and return its output. Raises ``FetchFailed`` with the end of its output."""
+    """Run a program and return its output.
+
+    If it fails, ``FetchFailed`` is raised with the end of the output.
+    """
     try:
         done = subprocess.run(
             command, capture_output=True, text=True, timeout=timeout_s, env=environment, check=False

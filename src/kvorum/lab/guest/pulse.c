@@ -1,16 +1,17 @@
 /*
- * pulse: what the test guest does. It counts, and leaves traces that show whether a count was lost.
+ * pulse is the test guest's program. It counts, and records each number so that tests can detect a loss.
  *
  *   pulse DISK...
  *
- * - five times a second: "count N" on /dev/ttyS0; a late tick is made up for, no number is skipped
- * - for each DISK (a block device, or DISK@OFFSET:BYTES): the number as text in the next sector of a ring,
- *   O_DIRECT and O_DSYNC, so that it is on the medium before it is reported as flushed
- * - port 80/tcp: one JSON object with the count and what each disk has flushed; port 7/udp: echo (RFC 862)
- * - the ACPI power button: sync and power off
+ * - Five times a second, it prints "count N" on /dev/ttyS0. It catches up on late ticks and skips no number.
+ * - It writes each number as text into the next sector of a ring buffer on each DISK (a name in /dev).
+ *   It uses O_DIRECT and O_DSYNC, so a number is on the medium before it is reported as flushed.
+ * - On TCP port 80, it answers with a JSON object that has the count and each disk's last flushed number.
+ * - On UDP port 7, it echoes packets (RFC 862).
+ * - When the ACPI power button is pressed, it syncs and powers off.
  *
- * The count goes on from the highest number found on any disk, so that a reboot shows what survived.
- * Each duty is a process of its own: a disk that hangs must not make the network look dead.
+ * The count continues from the highest number found on any disk, so that a reboot shows what survived.
+ * Each job has its own process, because a disk that hangs must not make the network look dead.
  */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
@@ -62,7 +63,7 @@ static int serial = -1;
 
 static void say(const char *text)
 {
-    if (serial >= 0 && write(serial, text, strlen(text)) < 0) { /* nobody can be told */ }
+    if (serial >= 0 && write(serial, text, strlen(text)) < 0) { /* there is nowhere to report this */ }
 }
 
 static uint64_t now_ms(void)
@@ -136,8 +137,9 @@ static void count_loop(void)
 }
 
 /*
- * Write every number after `last` in order; numbers that came while a flush took long follow at once.
- * A snapshot may fall between two disks' writes of one number, so a disk that lacks only `last` gets it too.
+ * Write every number after `last` to the disk, in order. After a slow flush, catch up without pausing.
+ * A snapshot may have been taken when `last` was on one disk but not yet on another. So if this disk
+ * lacks only `last`, start with that number.
  */
 static void disk_loop(struct disk *d, uint64_t last)
 {
@@ -203,7 +205,7 @@ static void answer_http(int listening)
     close(fd);
 }
 
-/* HTTP in one process, one request at a time. */
+/* Serve HTTP requests, one at a time. */
 static void http_loop(void)
 {
     struct sockaddr_in any = {.sin_family = AF_INET, .sin_port = htons(80)};
@@ -227,7 +229,7 @@ static void echo_loop(void)
     for (;;) {
         socklen_t size = sizeof from;
         ssize_t length = recvfrom(fd, packet, sizeof packet, 0, (struct sockaddr *)&from, &size);
-        /* A source port below 1024 could be another echo service: RFC 862's endless loop. */
+        /* Ignore source ports below 1024. Another echo service (RFC 862) would echo back forever. */
         if (length >= 0 && ntohs(from.sin_port) >= 1024)
             sendto(fd, packet, (size_t)length, 0, (struct sockaddr *)&from, size);
     }

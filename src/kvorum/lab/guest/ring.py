@@ -1,10 +1,11 @@
-"""Checks the numbers that the test guest has written to its disks: one in each sector, in a ring. Pure.
+"""Checks the numbers that the test guest has written to its disks. Pure.
 
-The guest flushes each number before it reports it (``flushed`` in its HTTP answer), and continues with the
-highest one after a reboot. So this finds all lost and misplaced writes:
+The guest counts upward and writes each number into the next sector of a ring buffer, called the ring. It
+flushes each number before reporting it as ``flushed`` in its HTTP answer. After a reboot, it continues from
+the highest number on its disks. The ring therefore reveals every lost or misplaced write:
 
-- If an acknowledged write is lost at the end, the highest number is lower than the reported one.
-- If a write in between is lost, there is a gap.
+- If the latest acknowledged write is lost, the highest number in the ring is lower than the reported one.
+- If an earlier write is lost, there is a gap in the numbers.
 - If a write is misplaced, a number is in the wrong sector.
 """
 
@@ -30,7 +31,7 @@ class Sequence:
     first: int
     last: int
     boots: int
-    """The number of the latest boot that wrote here."""
+    """The guest's boot counter at its latest write to this ring."""
     missing: tuple[int, ...]
     """The missing numbers between the first and the last one. These writes are lost."""
     astray: tuple[int, ...]
@@ -38,7 +39,10 @@ class Sequence:
 
 
 def read_sequence(ring: bytes) -> Sequence | None:
-    """Returns the numbers in the bytes of a complete ring, or ``None`` if there are none."""
+    """Returns the numbers found in a ring, or ``None`` if there are none.
+
+    The caller must pass the bytes of the whole ring.
+    """
     sectors = len(ring) // SECTOR_BYTES
     numbers: set[int] = set()
     astray: list[int] = []
@@ -62,9 +66,10 @@ def read_sequence(ring: bytes) -> Sequence | None:
 
 
 def address_of(mac: str) -> str:
-    """Returns the address of a guest's network card: 198.19.A.B if A and B are the last two bytes of its MAC.
+    """Returns the IP address that the test guest gives to a network card with this MAC address.
 
-    Raises ``ValueError`` for the address of the network itself, and for the broadcast address.
+    The address is 198.19.A.B, where A and B are the last two bytes of the MAC. Raises ``ValueError`` if the
+    result would be the network address or the broadcast address.
     """
     *_, high, low = (int(part, 16) for part in mac.split(":"))
     if (high, low) in ((0, 0), (255, 255)):

@@ -1,6 +1,6 @@
 """Runs programs from unpacked Debian packages on this host, with their own loader and libraries.
 
-So they need no packages on the host, no root, no chroot and no mount.
+This works without installed packages, root privileges, a chroot or a mount.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ _LOADER = f"{_LIBRARIES}/ld-linux-x86-64.so.2"
 
 
 class Tools:
-    """The programs below ``root``. ``scratch`` is for the files that are needed to run them."""
+    """Runs the programs that are unpacked below ``root``. Their wrapper scripts are kept in ``scratch``."""
 
     def __init__(self, root: Path, scratch: Path) -> None:
         self._root = root
@@ -26,7 +26,10 @@ class Tools:
         self._wrap("syslinux", "usr/bin/syslinux")
 
     def _wrap(self, name: str, program: str) -> None:
-        """Write a wrapper script that runs ``program`` with ``name`` as argv[0], which mtools depends on."""
+        """Write a wrapper script that runs ``program`` with ``name`` as argv[0].
+
+        mtools uses argv[0] to decide which of its commands to run.
+        """
         script = self._bin / name
         loader, libraries = self._root / _LOADER, self._root / _LIBRARIES
         command = f"'{loader}' --argv0 {name} --library-path '{libraries}' '{self._root / program}'"
@@ -39,7 +42,10 @@ class Tools:
         return run([str(self._bin / name), *arguments], TIMEOUT_S, environment)
 
     def libraries(self, program: str) -> dict[str, Path]:
-        """Returns a program, its loader and its libraries: their files, by their paths in a guest."""
+        """Returns the files that a guest needs to run ``program``: the program, its loader and its libraries.
+
+        The result maps each path in the guest to the file on the host.
+        """
         loader = str(self._root / _LOADER)
         library_path = str(self._root / _LIBRARIES)
         text = run([loader, "--library-path", library_path, "--list", str(self._root / program)], TIMEOUT_S)
