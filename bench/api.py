@@ -1,14 +1,17 @@
 """Measures the API's requests per second and latencies: ``python bench/api.py [SECONDS]``.
 
-Two nodes run on loopback in one process, with 32 nodes and 2,000 guests in the store. The baseline is a bare
-aiohttp "hello" over TLS in a second process. A third process generates the load over keep-alive connections.
-Like a real node, each node publishes new statistics of itself and its guests every 2 s.
+Two nodes run on loopback in one process. Their stores describe a cluster of 32 nodes and 2,000 guests, and
+every 2 s they get new statistics for all of these nodes and guests. The baseline is a bare aiohttp "hello"
+over TLS in a second process. A third process generates the load over keep-alive connections.
+
+These labels appear in the output:
 
 - "all new": every node has published since the last request, so no cached guest data can be used.
 - "few rights": the user may see a tenth of the guests, each through its own ACL entry.
-- "forwarded": the request goes to the other node, over two TLS connections but no physical network.
-- "events": 200 listeners, while the store changes 1,000 times a second. The lag is measured at the oldest
-  event of each chunk that a listener reads.
+- "forwarded": the first node forwards the request to the second. The request crosses two TLS connections, but
+  no physical network.
+- "events": 200 clients listen to the event stream while the store changes 1,000 times a second. Whenever a
+  client reads a chunk of events, the age of the chunk's oldest event is recorded as the lag.
 """
 
 from __future__ import annotations
@@ -65,7 +68,8 @@ async def serve_bare(port: int, certificate: Path) -> None:
 async def serve_ours(port: int, root: Path) -> None:
     """Runs the nodes n01 and n02, and reads commands from stdin.
 
-    ``news``: every node publishes new statistics. ``changes``: n01's store changes for ``EVENTS_S`` seconds.
+    The command ``news`` publishes new statistics for every node. The command ``changes`` writes to n01's
+    store continuously for ``EVENTS_S`` seconds.
     """
     from kvorum.access import GeneratedPassword
     from kvorum.cluster.node_files import ensure_node_files
@@ -92,7 +96,7 @@ async def serve_ours(port: int, root: Path) -> None:
             realms = [GeneratedPassword(PASSWORD)]
             await stack.enter_async_context(pvedaemon.running(store, paths, realms, port))
             await stack.enter_async_context(pveproxy.running(store, paths, realms, port, addresses[name]))
-        for own, other in (stores, stores[::-1]):  # nodes trust each other's exact certificate
+        for own, other in (stores, stores[::-1]):  # each node needs the other node's certificate
             path = f"nodes/{own.node}/pve-ssl.pem"
             await other.write(path, own.read(path).data)
         parts = [stores[0].read(f"nodes/n01/pve-ssl.{end}") for end in ("pem", "key")]
@@ -151,7 +155,7 @@ async def _publish(store: Any, node: str, nodes: list[str]) -> None:
 
 
 async def _publish_at_pace(store: Any, nodes: list[str]) -> None:
-    """Every node publishes once in ``PUBLISH_S`` seconds, one after the other."""
+    """Publishes new statistics for one node after the other. A full cycle takes ``PUBLISH_S`` seconds."""
     while True:
         for node in nodes:
             await asyncio.sleep(PUBLISH_S / len(nodes))
@@ -181,7 +185,11 @@ class Connection:
 
 
 async def load(pid: int, port: int, headers: str, path: str, seconds: float) -> dict[str, float]:
-    """Measures latency on one connection, then throughput and CPU time of ``pid`` per request on several."""
+    """Measures how fast a server answers requests for ``path``. ``pid`` is the server's process.
+
+    The latency is measured first, on one connection. The throughput and the server's CPU time per request are
+    then measured on several connections at once.
+    """
     connections = [Connection(port, headers) for _ in range(CONNECTIONS)]
     for one in connections:
         await one.open()
@@ -232,7 +240,7 @@ async def load_after_news(port: int, headers: str, ours: subprocess.Popen[str]) 
 
 
 async def listen(port: int, headers: str, ours: subprocess.Popen[str]) -> dict[str, float]:
-    """Measures the lag of ``LISTENERS`` listeners in seconds, and how many events they received."""
+    """Measures how late ``LISTENERS`` clients receive events, in seconds, and how many they receive."""
     behind: list[float] = []
     heard = [0] * LISTENERS
     ready = asyncio.Event()
@@ -349,13 +357,13 @@ async def _login(port: int) -> str:
 
 
 def _cpu_s(pid: int) -> float:
-    """CPU time that a process has used (proc(5))."""
+    """Returns the CPU time that a process has used, in seconds (proc(5))."""
     fields = Path(f"/proc/{pid}/schedstat").read_text().split()
     return int(fields[0]) / 1e9
 
 
 def _ticket(user: str, root: Path) -> str:
-    """Returns an authorization header for ``user``, signed with the cluster's key instead of a login."""
+    """Returns an authorization header for ``user``. Signs the ticket itself, so no login is needed."""
     from kvorum.access.signing import private_key
     from kvorum.access.tickets import user_ticket
 

@@ -1,27 +1,31 @@
 """Measures backup and restore of a VM's disk on this machine.
 
 Needs QEMU, zstd and nbdcopy (Debian's packages qemu-system-x86, qemu-utils, zstd and libnbd-bin), but no lab.
+Kvorum and the baselines run alternately, on the same disk of the machine. The output has these keys:
 
-``backup``: ``vzdump`` with zstd, which also reads the file back. The baseline is ``nbdcopy`` piped through
-``zstd`` with the same number of threads, then synced. ``same_level`` uses our compression level for the
-baseline instead of zstd's default.
+- ``backup``: the time of ``vzdump`` with zstd, including reading the archive back. The baseline pipes
+  ``nbdcopy`` through ``zstd`` with the same number of threads, and syncs the result.
+- ``same_level``: like ``backup``, but the baseline uses our compression level instead of zstd's default.
+- ``restore``: the time of ``qmrestore`` to a raw disk and to a qcow2 disk. For both, the baseline unpacks the
+  archive into a file with ``zstd -d``, and syncs the file.
+- ``memory_mib``: the peak memory of the worker process during a backup, during a restore, and during the
+  backup of an empty disk of ``--large`` GiB.
+- ``guests``: the write rate and latency of two guests, with and without a backup of their disk.
+- ``first_write_ms``: the latency of the first 4 KiB write to a 64 KiB block. It is measured on the plain disk
+  and through QEMU's copy-before-write filter. No guest runs, and nobody reads the disk.
 
-``restore``: ``qmrestore`` to a raw disk and to a qcow2 disk. The baseline of both is ``zstd -d`` into a file,
-then synced. The runs alternate, on one disk of the machine. ``memory_mib`` is the worker's peak memory, with
-the data disk and with an empty disk of ``--large`` GiB.
+The guest ``writing`` continuously writes 32 KiB at a time. It writes to the end of the disk, which the backup
+reads last. The guest ``mixed`` reads or writes 16 KiB at a random offset, at most 146 times a second. Each
+guest is also measured during a backup with ``--ionice 6`` (``without_pauses``).
 
-``guests``: the write rate and latency of guests, with and without a backup of their disk. ``writing`` writes
-32 KiB at a time without a break, at the end of the disk, which the backup reads last. ``mixed`` reads and
-writes 16 KiB at random offsets, at most 146 times a second. ``without_pauses`` is a backup with ``--ionice
-6``. A disk's speed drifts, so ``loss_percent`` compares each backup with the periods before and after it.
-``drift_percent`` is the difference between two such periods, and shows how exact the loss is. On most
-virtual machines, ``--slow-disk`` gives steadier figures.
+``loss_percent`` says how much a backup lowers a guest's write rate. A disk's speed drifts, so each backup is
+compared with the periods right before and after it. ``drift_percent`` is the difference between these two
+periods, and shows how uncertain the loss is. On most virtual machines, ``--slow-disk`` gives steadier
+figures.
 
-``first_write_ms``: the latency of a 4 KiB write that is the first in its 64 KiB block, without a guest or a
-reader. It is measured on the plain disk and through QEMU's copy-before-write filter.
-
-On a node, systemd's scopes give guests more processor time than backups. ``--group`` does the same with a
-control group, whose CPU weight can also shield the run from other work on this machine.
+On a node, systemd's scopes give guests more processor time than backups. ``--group`` does the same within a
+control group that you provide. A high CPU weight on that group also shields the run from other work on this
+machine.
 """
 
 from __future__ import annotations
@@ -76,7 +80,7 @@ _UNPACK = 'zstd -q -dc "$0" > "$1" && sync "$1"'
 
 
 class Written(NamedTuple):
-    """Holds a guest's write rate, the mean time of a write, and the length of the period."""
+    """Holds a guest's write rate, the mean duration of a write, and how long the measurement lasted."""
 
     mib_s: float
     ms: float
@@ -96,7 +100,7 @@ class Bench:
         self.memory: dict[str, int] = {}
 
     async def setup(self, data_mib: int, large_gib: int, vmids: Sequence[int]) -> None:
-        """Make these guests with their disks."""
+        """Create the guests ``vmids`` with their disks."""
         storages = (self.world.shared.read("storage.cfg") or sys.exit("no storages")).text
         await self.world.shared.write(
             "storage.cfg", storages.replace("shared\n\tcontent images", "shared\n\tcontent backup")
@@ -119,7 +123,7 @@ class Bench:
             await self.world.shared.write(f"nodes/n1/qemu-server/{vmid}.conf", text)
 
     def disk(self, vmid: int) -> Path:
-        """The file of a guest's disk."""
+        """Returns the path of a guest's disk."""
         volume = self.node.manager.registry.config(vmid).disks["virtio0"].volume
         assert volume is not None
         return self.node.storages.of(volume).path(volume)
@@ -154,7 +158,7 @@ class Bench:
             await run(_COPY, source, str(target), str(level))
 
     async def guest(self, vmid: int, rounds: int) -> dict[str, object]:
-        """Measures a guest's writes during backups, and alone before and after each of them."""
+        """Measures a guest's writes during backups, and without a backup before and after each one."""
         found: dict[str, list[Written]] = {name: [] for name in IONICE}
         losses: dict[str, list[float]] = {name: [] for name in IONICE}
         await self.node.manager.start(vmid)
@@ -176,7 +180,10 @@ class Bench:
         return {**medians, "loss_percent": loss, "drift_percent": median(drift)}
 
     async def _alone(self, vmid: int) -> Written:
-        """Measures the guest's writes without a backup, after the disk has finished the last one's work."""
+        """Measures the guest's writes without a backup.
+
+        First deletes the guest's archives and syncs the disk, so that an earlier backup has no effect.
+        """
         for archive in (self.world.root / "shared/dump").glob(f"vzdump-qemu-{vmid}-*"):
             archive.unlink()
         await asyncio.to_thread(os.sync)

@@ -1,9 +1,12 @@
-"""The baseline: a live migration with plain QMP. Runs inside a node, with the node's python3.
+"""Migrates a running guest with plain QMP commands, as the baseline for ``migration.py``.
 
-python3 bare_qmp.py SOCKET migrate tcp:HOST:PORT [KEYS]
-python3 bare_qmp.py SOCKET quit
+Runs inside a node, with the node's python3:
 
-``migrate`` prints {"total_ms", "downtime_ms"} at the end. With a folder KEYS (tls-creds-psk), it uses TLS.
+    python3 bare_qmp.py SOCKET migrate tcp:HOST:PORT [KEYS]
+    python3 bare_qmp.py SOCKET quit
+
+``migrate`` prints {"total_ms", "downtime_ms"} at the end. KEYS is a folder with a pre-shared key
+(tls-creds-psk). If it is given, the migration uses TLS.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""Boot sectors that make a guest use its disk, without an operating system."""
+"""Builds boot sectors that make a guest use its disk without an operating system."""
 
 import struct
 
@@ -21,15 +21,15 @@ def writing_sector(first: int, end: int) -> bytes:
 def mixed_sector(sectors: int, requests: int = 8) -> bytes:
     """Returns a boot sector that alternately reads and writes 32 sectors at random offsets.
 
-    It stays within the first ``sectors``, and makes ``requests`` requests after each tick of the BIOS clock
-    (18.2 a second).
+    The code uses only the first ``sectors`` sectors of the disk. The BIOS clock ticks 18.2 times a second,
+    and after each tick the code reads or writes ``requests`` times.
     """
     code = bytes.fromhex(
         "31c08ed88ed0bc007c"  # ds = ss = 0, sp = 7c00
         f"fbf4b9{requests:02x}00"  # wait for a tick; for each request:
         "51666906847c6d4ec641660539300000"  # a random number from the last one (7c84)
         "66a3847c66c1e8086625e0ffff00"  # a multiple of 32
-        "6631d266f736887c668916787c"  # modulo the sectors (7c88): the request's place
+        "6631d266f736887c668916787c"  # modulo the sectors (7c88): the request's first sector
         "b442f6c1017402fec430c0"  # read or write
         "b280be707ccd1359e2c0ebb9"  # the first disk, the request at 7c70
     )

@@ -2,16 +2,19 @@
 
     python bench/cluster.py [ROUNDS]
 
-``forming.py`` measures forming in its own lab. ``votes`` and ``death`` use three real corosync processes in
-network namespaces. For ``votes``, each also has our store, /etc/pve and the corosync.conf follower
-(``tests/lab/followed_ring.py``).
+``forming.py`` measures how fast a cluster forms, in its own lab. The other measurements are:
 
-- ``votes``: from the start of an editor that changes /etc/pve/corosync.conf until every Corosync runs the new
-  version.
-- ``death``: from killing a node's Corosync until all survivors have the new membership. It runs with our
-  totem settings and, as the baseline, with Debian's defaults (token 3000, token_coefficient 650).
-- ``death_qdevice``: the same for a power cut in a lab of two nodes and a QDevice, and also until the survivor
-  can write (``qdevice_death.py``).
+- ``edit_in_force_s``: the time from starting an editor that changes /etc/pve/corosync.conf until every
+  Corosync runs the new version.
+- ``node_death_seen_s``: the time from killing a node's Corosync until all survivors have the new membership.
+  It is measured with our totem settings. The baseline uses Debian's defaults (token 3000,
+  token_coefficient 650).
+- ``node_death_seen_qdevice_s`` and ``written_after_death_qdevice_s``: the time from a power cut until the
+  survivor has the new membership, and until it can write. These use a lab of two nodes and a QDevice
+  (``qdevice_death.py``).
+
+The first two use three real corosync processes in network namespaces. For the edit, each of these nodes also
+runs our store, mounts /etc/pve, and applies changes of corosync.conf (``tests/lab/followed_ring.py``).
 """
 
 from __future__ import annotations
@@ -57,7 +60,7 @@ def edits(rounds: int) -> list[float]:
 
 
 def deaths(rounds: int, totem: dict[str, str]) -> list[float]:
-    """Seconds from a node's death to the last survivor's new membership."""
+    """Returns the seconds from each death of a node until all survivors have the new membership."""
     with corosync_ring(len(NODES), start=False) as ring:
         for node in ring.nodes.values():
             path = node.directory / "etc" / "corosync.conf"
@@ -97,7 +100,7 @@ def _death(ring: Ring) -> float:
 
 
 def main() -> None:
-    """Print the one JSON object."""
+    """Run the measurements, and print the figures as one JSON object."""
     if reason := unavailable():
         raise SystemExit(reason)
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else ROUNDS

@@ -1,6 +1,7 @@
 """Compares our commands' wall time with corosync-quorumtool's: ``python bench/commands.py [NODE]``.
 
-Forms the cluster if there is none yet. The time is measured inside the node, so it excludes entering it.
+Forms the cluster if there is none yet. The timer runs inside the node, so the overhead of ``lab exec`` is not
+counted.
 """
 
 from __future__ import annotations

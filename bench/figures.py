@@ -1,4 +1,4 @@
-"""Helpers for all benchmarks: medians, percentiles, and the JSON output."""
+"""Provides medians, percentiles and the JSON output for all benchmarks."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 
 def median(values: Sequence[float]) -> float:
-    """The median, rounded to a thousandth."""
+    """Returns the median, rounded to a thousandth."""
     return round(statistics.median(values), 3)
 
 
@@ -19,7 +19,7 @@ def p99(values: Sequence[float]) -> float:
 
 
 def spread(values: Sequence[float]) -> dict[str, float]:
-    """Median and 99th percentile."""
+    """Returns the median and the 99th percentile."""
     return {"median": median(values), "p99": p99(values)}
 
 
@@ -29,5 +29,5 @@ def ratio(ours: float, baseline: float) -> float | None:
 
 
 def show(bench: str, **figures: object) -> None:
-    """Print the bench's one JSON object."""
+    """Print a benchmark's figures as one JSON object."""
     print(json.dumps({"bench": bench, **figures}))

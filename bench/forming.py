@@ -1,8 +1,11 @@
-"""Measures create, joins up to eight nodes, and a removal on real nodes, for ``bench/cluster.py``.
+"""Measures how long it takes to create a cluster, grow it to eight nodes, and remove a node.
 
-Each time is measured inside the node, from the start of the command until /etc/pve is in sync and the page
-answers. In sync means: quorate, all members online, and the local corosync.conf equal to the cluster's. The
-baseline is Corosync alone: the time from starting a second, already configured node until both are members.
+``bench/cluster.py`` calls this module. Each command is timed inside a lab node, from its start until /etc/pve
+is in sync and the web page answers. In sync means that the node has quorum, all members are online, and the
+local corosync.conf equals the cluster's.
+
+The baseline for a join is Corosync alone. It is the time from starting a second, already configured node
+until both nodes are members.
 """
 
 from __future__ import annotations

@@ -10,7 +10,9 @@ import socket
 import sys
 import time
 
-ALL = 0x0003  # a bridge takes frames from its ports before sockets of single protocols see them
+# Capture all protocols. A socket for one protocol sees nothing on a bridge port, because the bridge takes the
+# frames first.
+ALL = 0x0003
 ETHERNET, PROTOCOL_AT, UDP, DESTINATION_AT = 14, 23, 17, 30
 ECHO = 7
 

@@ -1,14 +1,16 @@
 """Measures everyday guest operations: ``python bench/guests.py [--only starts|crowd|copies] [--node n1]``.
 
-- ``starts``: the time from ``qm start`` until QEMU runs, compared with the guest's bare QEMU command line.
-- ``crowd``: with fifty small VMs on the node, how stale /cluster/resources gets, and the daemons' CPU usage.
-  The guests' rows are watched on this node and, if the cluster has one, on a second node.
-- ``copies``: full clone and import of a disk, compared with ``qemu-img convert`` of the same image.
-  ``synced`` adds a final fsync to the baseline, which ours always does. Use ``--data-mib``, ``--rounds`` and
-  ``--formats raw`` for an image that does not fit in the page cache.
+- ``starts`` measures the time from ``qm start`` until QEMU runs. The baseline runs the guest's QEMU command
+  line directly.
+- ``crowd`` runs fifty small VMs on the node. It measures the daemons' CPU usage, and how stale the guests'
+  rows in /cluster/resources get. The rows are watched on this node and, if the cluster has one, on a second
+  node.
+- ``copies`` measures the import and the full clone of a disk. The baseline is ``qemu-img convert`` of the
+  same image. Kvorum always ends a copy with an fsync, so the baseline is also shown with one (``synced``).
+  Use ``--data-mib``, ``--rounds`` and ``--formats raw`` for an image that does not fit in the page cache.
 
-Ours and the baseline alternate inside the node, so that both see the same machine load. The benchmark removes
-everything that it creates.
+Kvorum and the baseline run alternately inside the node, so that both see the same machine load. The benchmark
+removes everything that it creates.
 """
 
 from __future__ import annotations
@@ -39,7 +41,7 @@ WATCHED_S = 20
 QUIET_S = 30
 AGE_GOAL_S = 2
 CPU_GOAL_PERCENT = 2
-"""In percent of one core, for all daemons of the node together."""
+"""The goal for the CPU usage of all daemons of the node together, in percent of one core."""
 DAEMONS = ("pve-cluster", "pvedaemon", "pveproxy")
 COPIES = 3
 DATA_MIB = 1024
@@ -50,7 +52,7 @@ COMMAND_S = 600.0
 
 
 class Node:
-    """One node of a running lab, and the scripts that measure in it."""
+    """Runs commands and measuring scripts on one node of a running lab."""
 
     def __init__(self, lab: Lab, name: str) -> None:
         self._lab = lab
@@ -66,7 +68,10 @@ class Node:
 
     @contextmanager
     def following(self, script: str, *words: str) -> Iterator[subprocess.Popen[bytes]]:
-        """Runs a script from ``guests_node`` during the block. It ends when its standard input closes."""
+        """Runs a script from ``guests_node`` during the block.
+
+        The script ends when its standard input closes.
+        """
         argv = ["python3", "-c", (PARTS / script).read_text(), *words]
         pipe = subprocess.PIPE
         process = self._lab.popen(self.name, argv, stdin=pipe, stdout=pipe)
@@ -126,7 +131,10 @@ def crowd(nodes: Sequence[Node]) -> dict[str, object]:
 
 
 def _watched(nodes: Sequence[Node], token: str, vmids: list[str]) -> dict[str, dict[str, Any]]:
-    """Returns how current each node's guest rows were while the guests ran and some were killed."""
+    """Watches the guests' rows in /cluster/resources on each node, and kills some of the guests.
+
+    Returns, for each node, how stale the rows got and how soon they showed a killed guest as stopped.
+    """
     with ExitStack() as stack:
         watches = {
             node.name: stack.enter_context(node.following("watch.py", token, ",".join(vmids)))
@@ -171,7 +179,7 @@ def copies(node: Node, data_mib: int, rounds: int, formats: str) -> dict[str, ob
 
 
 def main() -> None:
-    """Measure and print the one JSON object."""
+    """Run the measurements, and print the figures as one JSON object."""
     asked = argparse.ArgumentParser()
     asked.add_argument("--only", choices=("starts", "crowd", "copies"))
     asked.add_argument("--node", default="n1")
@@ -195,7 +203,7 @@ def main() -> None:
 
 
 def _together(node: Node, other: str) -> bool:
-    """Whether another node is in this one's cluster."""
+    """Returns whether ``other`` is in the same cluster as ``node``."""
     rows = json.loads(node.run("pvesh", "get", "/cluster/status", "--output-format", "json"))
     return any(row.get("type") == "node" and row.get("name") == other for row in rows)
 

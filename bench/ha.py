@@ -1,18 +1,19 @@
 """Measures how fast HA starts a guest elsewhere after a power cut: ``bench/ha.py [--rounds 20]``.
 
-The shapes ``three``, ``fast`` and ``fence`` need a lab of three nodes (``make cluster``). ``fast`` uses the
-short lease and watchdog, and ``fence`` gives each node a fence agent. The shape ``qdevice`` needs two nodes
-and a plain machine: ``kvorum lab up --nodes 2 --plain 1``.
+``--shape`` selects the cluster's setup. ``three``, ``fast`` and ``fence`` need a lab of three nodes (``make
+cluster``). ``fast`` uses the short lease and watchdog timeout, and ``fence`` gives each node a fence agent.
+``qdevice`` needs two nodes and a plain Debian machine: ``kvorum lab up --nodes 2 --plain 1``.
 
 The figures show where the time goes. All count from the power cut:
 
-- ``lost``: the manager has noted that the node is lost;
-- ``switched_off``: a fence agent has switched it off;
-- ``certain``: its guests have certainly ended there;
+- ``lost``: the HA manager has noted that the node is lost;
+- ``switched_off``: a fence agent has switched the node off;
+- ``certain``: the manager is certain that the node runs no guests any more;
 - ``started``: QEMU has started on another node;
 - ``answered``: the guest has answered a packet again.
 
-``manager`` has only the rounds in which the dead node was the manager's.
+Under the key ``manager``, the output repeats these figures for only those rounds in which the HA manager's
+own node lost power.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ from kvorum.lab.quorum_device import add_quorum_device
 DAEMONS = ("pve-ha-lrm", "pve-ha-crm")
 DEADLINE_S = 120
 STEPS = {"lost": "fence_begin", "switched_off": "fence_agent_off", "certain": "fence_ack"}
-"""The manager's event that ends each phase."""
+"""Maps each phase to the event that the HA manager logs when the phase ends."""
 MEASURED_S = 900
 _STARTED = """
 import os, pathlib, sys, time
@@ -66,7 +67,7 @@ def home(stage: Stage, node: str, vmid: int) -> str:
 
 
 def noted(stage: Stage, nodes: list[str], words: str, since: float) -> float | None:
-    """Returns when a manager logged a message with these words, on CLOCK_MONOTONIC."""
+    """Returns when an HA manager logged a message that contains ``words``, on CLOCK_MONOTONIC."""
     for node in nodes:
         for line in stage.run(node, *_LOG).splitlines():
             row = json.loads(line)
@@ -77,7 +78,10 @@ def noted(stage: Stage, nodes: list[str], words: str, since: float) -> float | N
 
 
 def first_start(stage: Stage, nodes: list[str]) -> Callable[[], float]:
-    """Watch for the guest's QEMU on these nodes. The result waits for it and returns when it started."""
+    """Start watching for the guest's QEMU on these nodes.
+
+    Returns a function that waits until QEMU appears, and then returns QEMU's start time.
+    """
     command = ["python3", "-c", _STARTED, "demo"]
     watches = [stage.lab.popen(node, command, stdout=subprocess.PIPE) for node in nodes]
     outputs = [each.stdout for each in watches if each.stdout is not None]
@@ -105,7 +109,7 @@ def first_answer(echo: EchoWatch, since: float) -> float:
 
 
 def one_round(stage: Stage, guest: Demonstration) -> dict[str, float]:
-    """Cut the power of the guest's node and measure. Afterwards the node is on again."""
+    """Cut the power of the guest's node, and time the recovery. Then power the node on again."""
     lost = home(stage, stage.nodes[0], guest.vmid)
     rest = [node for node in stage.nodes if node != lost]
     started = first_start(stage, rest)
@@ -129,7 +133,7 @@ def one_round(stage: Stage, guest: Demonstration) -> dict[str, float]:
 def settled(stage: Stage, guest: Demonstration) -> None:
     """Wait until every node has its HA agent, and the guest runs."""
     end = time.monotonic() + DEADLINE_S
-    while any(stage.lab.states()[node] != "running" for node in stage.nodes):  # a fence agent started one
+    while any(stage.lab.states()[node] != "running" for node in stage.nodes):  # one may still be booting
         assert time.monotonic() < end, "a node does not start"
         time.sleep(0.5)
     while (told := stage.run(stage.nodes[0], "ha-manager", "status")).count("watchdog") < len(stage.nodes):
@@ -142,7 +146,10 @@ def settled(stage: Stage, guest: Demonstration) -> None:
 
 
 def short_times(stage: Stage) -> None:
-    """Wait until every node uses the short lease and watchdog: each measures its heartbeats first."""
+    """Wait until every node uses the short lease and watchdog timeout.
+
+    This takes minutes, because each node first measures the delay of its heartbeats.
+    """
     end = time.monotonic() + MEASURED_S
     while "normal times" in (told := stage.run(stage.nodes[0], "pvesh", "get", "/cluster/ha/status/current")):
         assert time.monotonic() < end, f"short times are refused: {told}"
@@ -199,7 +206,7 @@ def main() -> None:
 
 
 def summary(found: list[dict[str, float]]) -> dict[str, dict[str, float]]:
-    """Median and worst of each figure."""
+    """Returns the median and the worst value of each figure."""
     values = {
         name: [each[name] for each in found if name in each] for name in (*STEPS, "started", "answered")
     }

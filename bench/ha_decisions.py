@@ -28,7 +28,7 @@ GIB = 1 << 30
 
 
 def files() -> tuple[str, str]:
-    """Return resources.cfg and rules.cfg; each rule is about three guests."""
+    """Returns the texts of resources.cfg and rules.cfg. Each rule applies to three guests."""
     guests = "".join(f"vm: {100 + n}\n\tstate started\n\n" for n in range(GUESTS))
     sections = []
     for n in range(RULE_COUNT):
@@ -44,7 +44,7 @@ def files() -> tuple[str, str]:
 
 
 def timed(work: Callable[[], object]) -> dict[str, float]:
-    """Return the seconds of processor time that some work takes."""
+    """Returns the processor time that ``work`` takes, in seconds: the median and the 99th percentile."""
     taken = []
     for _ in range(ROUNDS):
         start = time.process_time()

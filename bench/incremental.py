@@ -1,8 +1,10 @@
 """Measures backups of a running VM to a restic repository. Needs QEMU, restic and root, but no lab.
 
-Each round has a new repository. ``first`` saves the whole disk, ``next`` follows 20 writes of 1 MiB at random
-offsets, and ``restore`` writes a new disk. The baseline is plain restic on the disk's file, in a repository
-with the same key. The baseline reads nothing back.
+Each round uses a new repository, and times three steps. ``first`` is a backup of the whole disk. ``next`` is
+a backup after 20 writes of 1 MiB at random offsets. ``restore`` restores that backup to a new disk.
+
+The baseline runs plain restic on the disk's file, with a second repository that has the same key. Unlike
+Kvorum, it does not read its backups back.
 """
 
 from __future__ import annotations

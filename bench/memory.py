@@ -1,6 +1,7 @@
 """Measures our daemons' memory and CPU usage on an idle node: ``python bench/memory.py [NODE]``.
 
-PSS (proc_pid_smaps_rollup(5)) counts a shared page only once in total. The budgets are the baseline.
+Memory is measured as PSS (proc_pid_smaps_rollup(5)), which divides each shared page among the processes that
+use it. The figures are compared with fixed budgets instead of a measured baseline.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ BUDGETS_MIB = {"pve-cluster": 45, "pvedaemon": 70, "pveproxy": 55, "pve-ha-crm":
 TOGETHER_MIB = 220
 IDLE_S = 30
 IDLE_CPU_PERCENT = 1
-"""Of one core."""
+"""The goal for the CPU usage on an idle node, in percent of one core."""
 PROBE = """
 import json, os, sys, time
 from pathlib import Path

@@ -1,13 +1,15 @@
 """Compares our live migration with a bare QMP script: ``python bench/migration.py [ROUNDS]``.
 
-Both move the test guest back and forth between the same two nodes, alternately in one run. They use the same
-devices and a disk in the shared directory; the bare script has no cluster to update. Rounds alternate between
-TLS (``secure``, the default for users) and no TLS (``insecure``).
+Kvorum and the script each have their own test guest, and take turns moving it back and forth between the same
+two nodes. The guests have the same devices, and their disks are in the shared directory. Unlike Kvorum, the
+script has no cluster configuration to update. Rounds alternate between TLS (``secure``, the default for
+users) and no TLS (``insecure``).
 
-Both guests get the same requests, and are measured in the same way:
-- ``standstill_ms``: from QEMU's STOP event at the source to its RESUME event at the target
-- ``longest_echo_gap_ms``: the longest time without an answer to a hundred echo requests a second
-- ``frames_ms``: from the last answer before this gap until the first request reaches the target node
+While a guest moves, it gets a hundred echo requests a second. Both guests are measured in the same way:
+
+- ``standstill_ms``: the time from QEMU's STOP event at the source to its RESUME event at the target
+- ``longest_echo_gap_ms``: the longest time without an answer to the echo requests
+- ``frames_ms``: the time from the start of this gap until the first request reaches the target node
 
 ``qemu_downtime_ms`` is the downtime that QEMU reports for the bare migration.
 """
@@ -53,13 +55,13 @@ ROUNDS = 4
 
 
 class Figures:
-    """Named series of milliseconds."""
+    """Collects measured times in milliseconds, as one series for each name."""
 
     def __init__(self) -> None:
         self._series: dict[str, list[float]] = {}
 
     def add(self, name: str, value_ms: float) -> None:
-        """Note one value."""
+        """Append a value to the series ``name``."""
         self._series.setdefault(name, []).append(value_ms)
 
     def quartiles(self, name: str) -> list[float]:
@@ -67,7 +69,7 @@ class Figures:
         return [round(each, 1) for each in statistics.quantiles(self._series[name])]
 
     def medians(self) -> dict[str, float]:
-        """The median of each series."""
+        """Returns the median of each series."""
         return {name: median(values) for name, values in self._series.items()}
 
 
@@ -116,7 +118,7 @@ class Standstill(Readers):
         self._resumed = threading.Event()
 
     def take(self, node: str, told: dict[str, Any]) -> None:
-        """Record an event of QEMU's."""
+        """Record a STOP or RESUME event."""
         self._told.append((told["at"], told["event"]))
         if told["event"] == "RESUME":
             self._resumed.set()
@@ -135,7 +137,7 @@ class Standstill(Readers):
 
 
 class Frames(Readers):
-    """Echo requests that reach two nodes through the network of the guests."""
+    """Records when echo requests reach each of two nodes over the guests' network."""
 
     def __init__(self, stage: Stage, nodes: Sequence[str]) -> None:
         super().__init__(stage, FRAMES, dict.fromkeys(nodes, f"eth{plan.GUEST_NETWORK}"))
@@ -146,7 +148,10 @@ class Frames(Readers):
         self._seen.append((told["at"], node, told["address"]))
 
     def gap(self, echo: EchoWatch, address: str, target: str, since: float) -> dict[str, float]:
-        """Returns the longest gap in the answers after ``since``, and the delay of the target's frames."""
+        """Returns the longest gap in the guest's answers after ``since``, in ms.
+
+        Also returns the time from the start of that gap until a request first reached the node ``target``.
+        """
         answers = [at for at in list(echo.arrivals) if at >= since]
         begin, end = max(itertools.pairwise(answers), key=lambda pair: pair[1] - pair[0])
         seen = [at for at, node, to in list(self._seen) if at > begin and (node, to) == (target, address)]
@@ -154,7 +159,7 @@ class Frames(Readers):
 
 
 class Bare:
-    """The test guest under plain QEMU, on one of two nodes and on the same bridge as our guest."""
+    """A test guest that runs under plain QEMU, without Kvorum. It uses the same bridge as Kvorum's guest."""
 
     def __init__(self, stage: Stage) -> None:
         self._stage = stage
@@ -166,7 +171,7 @@ class Bare:
         (keys / "keys.psk").write_text(f"qemu:{secrets.token_hex(32)}\n")
 
     def launch(self, node: str, *more: str) -> None:
-        """Start QEMU in a node; it goes into the background when its sockets are open."""
+        """Start QEMU on a node, in the background. Returns as soon as QEMU's sockets are open."""
         self._stage.run(node, "ip", "tuntap", "add", TAP, "mode", "tap")
         self._stage.run(node, "ip", "link", "set", TAP, "master", "vmbr0", "up")
         drive = f"file={SHARED_MOUNT}/{IMAGE},format=qcow2,if=virtio,cache=none,aio=native"
@@ -186,7 +191,10 @@ class Bare:
         )  # fmt: skip
 
     def migrate(self, source: str, target: str, *, tls: bool) -> dict[str, float]:
-        """Migrates the guest. Returns the total time, with the target's start, and QEMU's downtime in ms."""
+        """Migrates the guest. Returns the total time and the downtime that QEMU reports, in ms.
+
+        The total time includes starting QEMU on the target.
+        """
         began = time.monotonic()
         keys = f"{SHARED_MOUNT}/{KEYS}"
         secured = ["-object", f"tls-creds-psk,id=in,endpoint=server,dir={keys}",

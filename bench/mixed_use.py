@@ -1,8 +1,8 @@
 """Measures the daemons' memory after mixed client use: ``python bench/mixed_use.py [--rounds 60]``.
 
 Each round requests the lists that clients use, uploads an image, imports it as a disk, and migrates a running
-guest to another node and back. The baseline is the same daemons right after a restart. The goal applies to
-pvedaemon. Needs a running lab (``make lab``).
+guest to another node and back. The baseline is the memory of the same daemons after a restart. Only pvedaemon
+has a goal (``GOAL_MIB``). Needs a running lab (``make lab``).
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class Client:
 
 
 def memory(lab: Lab, node: str) -> dict[str, float]:
-    """Each daemon's PSS in MiB."""
+    """Returns each daemon's memory (PSS) in MiB."""
     probe = ["python3", "-c", PROBE, json.dumps(DAEMONS), "1"]
     seen = json.loads(lab.exec(node, probe, timeout_s=60, check=True).stdout)
     return {unit: round(figures["pss_mib"], 1) for unit, figures in seen.items()}

@@ -1,8 +1,12 @@
 """Measures how long a guest is paused for a point-in-time view of its two disks. Needs QEMU, but no lab.
 
-``pause`` is the time between QEMU's STOP and RESUME. ``baseline`` is the same for plain ``stop`` and
-``cont``, measured alternately. ``take`` is the total time until the disks can be read, ``end`` the time to
-release them. The guest writes 1 MiB to each disk before every measurement.
+- ``pause``: the time between QEMU's STOP and RESUME events while the view is created.
+- ``baseline``: the time between these events for plain ``stop`` and ``cont`` commands.
+- ``take``: the total time until the view can be read.
+- ``end``: the time to release the view.
+
+The view and the baseline are measured alternately. The guest writes 1 MiB to each disk before every
+measurement.
 """
 
 from __future__ import annotations
@@ -41,7 +45,7 @@ async def write(monitor: Monitor, number: int) -> None:
 
 
 async def measure(root: Path) -> None:
-    """Take points of one guest, and print what they cost."""
+    """Repeatedly create a point-in-time view of one guest, and print the times."""
     world = World(root, await qemu_facts())
     await world.setup()
     node = world.nodes["n1"]

@@ -1,8 +1,8 @@
 """Measures how fast two nodes with a QDevice recover when one loses power. Uses its own lab.
 
-Both times count from just before the power cut. Seen: the survivor's Corosync has the new membership with the
-QDevice's vote. Written: the survivor's first write is acknowledged. The QDevice's machine is a plain Debian
-with corosync-qnetd.
+Two times are measured, both from just before the power cut. The first ends when the survivor's Corosync has
+the new membership and, with the QDevice's vote, quorum. The second ends when the survivor's first write is
+acknowledged. The QDevice runs on a plain Debian machine with corosync-qnetd.
 """
 
 from __future__ import annotations
@@ -56,7 +56,11 @@ asyncio.run(main())
 
 
 def deaths(rounds: int) -> tuple[list[float], list[float]]:
-    """Returns the seconds from each power cut until it is seen, and until the first acknowledged write."""
+    """Cuts a node's power ``rounds`` times, and returns two lists of seconds.
+
+    The first list has the times until the survivor noticed the cut. The second has the times until its first
+    write was acknowledged.
+    """
     if reason := needs.missing(needs.look()):
         raise SystemExit(reason)
     with tempfile.TemporaryDirectory(dir="/var/tmp") as directory:

@@ -1,9 +1,11 @@
-"""Measures replication between two nodes of one process. Needs QEMU here, and no lab.
+"""Measures replication between two nodes that run in one process. Needs QEMU, but no lab.
 
-``first_s`` is the first copy of a disk with 256 MiB of data, under TLS. It has two baselines, which copy the
-same disk with ``qemu-img convert`` and sync it: ``local_s`` into a file, without a network, and ``remote_s``
-to an NBD server with the same TLS as replication. ``next_s`` is the time from the start of a run to its
-restore point, when 1 MiB has changed on each of two disks.
+``first_s`` is the time for the first copy of a disk with 256 MiB of data, over TLS. It has two baselines,
+which copy the same disk with ``qemu-img convert`` and sync the copy. ``local_s`` copies into a file, without
+a network. ``remote_s`` copies to an NBD server, with the same TLS settings as replication.
+
+``next_s`` is the time for an incremental run, after 1 MiB has changed on each of two disks. It ends when the
+new restore point exists.
 """
 
 from __future__ import annotations

@@ -1,11 +1,13 @@
-"""Measures replication on a schedule, on the three nodes of a running lab without other replicas.
+"""Measures scheduled replication. Needs a running lab of three nodes that has no other replicas.
 
-``oldest_s`` is the greatest age of a newest restore point: for one guest every second, and for 20 guests
-every 5 s. Each guest writes 16 KiB 18 times a second, at random places of 1 MiB. ``daemons_percent`` is the
-share of one processor that Kvorum's daemons use meanwhile, on all nodes together.
+``oldest_s`` is the greatest age that any guest's newest restore point reaches. It is measured with one guest
+that is replicated every second, and with 20 guests that are replicated every 5 s. Each guest writes 16 KiB 18
+times a second, at random offsets of a 1 MiB disk. ``daemons_percent`` is the CPU usage of Kvorum's daemons on
+all nodes together during this time, in percent of one processor.
 
-``write_p99_ms`` is the write latency of a guest that writes 16 KiB 73 times a second at random places of
-64 MiB: without replication, and by turns while its job runs without a break, at 2 MB/s.
+``write_p99_ms`` is the 99th percentile of a guest's write latency. This guest writes 16 KiB 73 times a
+second, at random offsets of a 64 MiB disk. Periods without replication alternate with periods of continuous
+replication at 2 MB/s.
 """
 
 from __future__ import annotations
@@ -31,13 +33,16 @@ FIRST, MIB, PERIOD_S, ROUNDS = 7700, 1 << 20, 20, 3
 
 
 def measured(stage: Stage, node: str, script: str, *arguments: int) -> float:
-    """Returns what a script prints on a node."""
+    """Runs a script from ``replication_node`` on a node, and returns the number that it prints."""
     return float(stage.run(node, "python3", "-", *map(str, arguments), input=(SCRIPTS / script).read_text()))
 
 
 @contextlib.contextmanager
 def replicated(stage: Stage, number: int, data_mib: int, requests: int) -> Iterator[str]:
-    """Run a guest that has a first restore point on the next node. Yields its job."""
+    """Run a guest during the block, and replicate it once to the next node.
+
+    Yields the id of the replication job.
+    """
     node, target = (stage.nodes[each % 3] for each in (number, number + 1))
     vmid, job, image = str(FIRST + number), f"{FIRST + number}-0", stage.lab.places.shared / "bench.raw"
     image.write_bytes(mixed_sector(data_mib * MIB // 512, requests) + os.urandom(data_mib * MIB - 512))
@@ -56,7 +61,7 @@ def replicated(stage: Stage, number: int, data_mib: int, requests: int) -> Itera
         stage.run(node, "qm", "destroy", vmid, "--purge", "1")
         deadline = time.monotonic() + PERIOD_S
         while job in stage.run(node, "cat", "/etc/pve/replication.cfg") and time.monotonic() < deadline:
-            time.sleep(0.1)  # the target removes the job after its replica
+            time.sleep(0.1)  # the target first removes the replica, then the job
 
 
 def daemons_s() -> float:
@@ -67,7 +72,10 @@ def daemons_s() -> float:
 
 
 def on_schedule(stage: Stage, guests: int, every_s: int) -> dict[str, float]:
-    """Returns the greatest age of a newest restore point."""
+    """Replicates ``guests`` guests every ``every_s`` seconds.
+
+    Returns the greatest age that any guest's newest restore point reaches, and the daemons' CPU usage.
+    """
     with contextlib.ExitStack() as stack:
         for job in [stack.enter_context(replicated(stage, number, 1, 1)) for number in range(guests)]:
             stage.run(stage.nodes[0], "pvesr", "update", job, "--schedule", f"*:*:0/{every_s}")
@@ -82,7 +90,7 @@ def on_schedule(stage: Stage, guests: int, every_s: int) -> dict[str, float]:
 
 
 def write_p99_ms(stage: Stage) -> dict[str, float | None]:
-    """Returns a guest's write latency without and with a slow replication."""
+    """Returns a guest's write latency (p99) without replication, and during replication at 2 MB/s."""
     node, alone, beside = stage.nodes[0], [], []
     with replicated(stage, 0, 64, 8) as job:
         for _ in range(ROUNDS):

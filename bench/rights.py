@@ -1,9 +1,11 @@
 """Measures permission checks: ``python bench/rights.py``.
 
-user.cfg has 1,000 entries for 200 users, 20 groups and 100 pools. One user's privilege is checked on each of
-2,000 guests, first with an empty cache, then again. The baseline is the same for root@pam, who may do
-everything. ``resources_ms`` is the time for /cluster/resources with 2,000 guests, without HTTP: for a user
-who may see a tenth of them, and for root.
+user.cfg has 1,000 ACL entries for 200 users, 20 groups and 100 pools. One user's privilege is checked on each
+of 2,000 guests, first with an empty cache and then with a filled one. The baseline runs the same checks for
+root@pam, who may do everything.
+
+``resources_ms`` is the time to compute /cluster/resources with 2,000 guests, without HTTP. It is measured for
+root, and for a user who may see a tenth of the guests.
 """
 
 from __future__ import annotations
@@ -38,7 +40,7 @@ async def measure() -> None:
     await store.write("user.cfg", user_cfg())
 
     def each_us(user: str) -> tuple[float, float]:
-        """Microseconds for one check: the first on a path, and a later one."""
+        """Returns the microseconds for one check with an empty cache, and for one with a filled cache."""
         authority, identity = AccessAuthority(store), Identity(user)
         authority.allowed(identity, "/", "VM.Audit")  # parses the file
         took = []
@@ -64,7 +66,7 @@ async def measure() -> None:
 
 
 async def resources_ms() -> dict[str, float]:
-    """Milliseconds to make the list, by user."""
+    """Returns the milliseconds that it takes to compute /cluster/resources, for each of two users."""
     from kvorum.access import AccessAuthority
     from kvorum.interface import Context, Identity, Services
     from kvorum.node.methods.index import ResourceFilter, cluster_resources

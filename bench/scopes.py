@@ -1,4 +1,4 @@
-"""Shares the processors between guests and backups as systemd's scopes do on a node, without systemd."""
+"""Gives guests more processor time than backups, without systemd. On a node, systemd's scopes do this."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ from kvorum.guests.qemu.host_resources import BEHIND_WEIGHT, DEFAULT_WEIGHT, Pla
 
 
 class Scopes(PlainHostResources):
-    """Control groups below ``group``, which has the controller ``cpu`` of version 1 or 2."""
+    """Puts each guest and each backup into its own control group below ``group``.
+
+    ``group`` must have the ``cpu`` controller. Both cgroup v1 and v2 work.
+    """
 
     def __init__(self, group: Path) -> None:
         self._group = group
@@ -23,7 +26,7 @@ class Scopes(PlainHostResources):
         self._move(name, [pid], BEHIND_WEIGHT)
 
     def close(self) -> None:
-        """Remove the control groups, whose processes have ended."""
+        """Remove the control groups. Their processes must have ended."""
         for folder in filter(Path.is_dir, self._group.iterdir()):
             with contextlib.suppress(OSError):
                 folder.rmdir()

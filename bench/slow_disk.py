@@ -1,7 +1,8 @@
-"""Provides a file system on a disk with a fixed speed, for figures that a machine's own disk blurs.
+"""Provides a file system on a disk with a fixed speed, for machines whose own disk is too unsteady.
 
-The disk is a file in memory behind QEMU's throttle filter. Reads and writes share its limits, as on a real
-disk. Needs root, a loop device and nbdfuse. QEMU 7.2's own FUSE export damages data behind this filter.
+The disk is a file in memory behind QEMU's throttle filter. Reads and writes share the same limits, as on a
+real disk. Needs root, a loop device and nbdfuse. nbdfuse is used because QEMU 7.2's own FUSE export corrupts
+data behind the throttle filter.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ START_S = 30.0
 
 @contextmanager
 def mounted(size_bytes: int) -> Iterator[Path]:
-    """Yields the folder in which a new disk with ext4 is mounted."""
+    """Mounts a new slow disk with ext4 during the block, and yields the mount point."""
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir="/dev/shm")))
         data, socket, disk, top = (folder / name for name in ("data", "socket", "disk", "top"))
@@ -45,7 +46,7 @@ def mounted(size_bytes: int) -> Iterator[Path]:
 
 
 def _export(data: Path, socket: Path) -> list[str]:
-    """Returns the arguments with which QEMU serves ``data`` at ``socket``, with the limits."""
+    """Returns the arguments that make qemu-storage-daemon serve ``data`` at ``socket``, within ``LIMITS``."""
     file = {"driver": "file", "filename": str(data)}
     options = {
         "--object": {"qom-type": "throttle-group", "id": "limits", "limits": LIMITS},
@@ -57,7 +58,7 @@ def _export(data: Path, socket: Path) -> list[str]:
 
 
 def _started(pid_file: Path, program: str, *words: str | Path) -> subprocess.Popen[bytes]:
-    """Starts a program that writes a pid file when it is ready, and waits for that."""
+    """Starts a program and waits for its pid file, which the program writes when it is ready."""
     process = subprocess.Popen([program, "--pidfile", pid_file, *words])
     end = time.monotonic() + START_S
     while not pid_file.exists():

@@ -2,8 +2,8 @@
 
     .venv/bin/python bench/soak_ha.py --first 0 --seeds 100000
 
-The seeds cycle through ``SHAPES``. The exit status is 1 if a seed failed; ``--first SEED --seeds 1`` replays
-it. ``--log FILE`` appends a line to FILE for every hundred seeds.
+The seeds cycle through the cluster setups in ``SHAPES``. The exit status is 1 if a seed failed. To replay a
+seed, use ``--first SEED --seeds 1``. ``--log FILE`` appends a line to FILE for every hundred seeds.
 """
 
 from __future__ import annotations

@@ -2,8 +2,8 @@
 
     .venv/bin/python bench/soak_store.py --seeds 100000 --first 0
 
-The exit status is 1 if a seed failed. Each failing seed is printed with its error; ``--first SEED --seeds 1``
-replays it.
+The exit status is 1 if a seed failed. Each failing seed is printed with its error. To replay a seed, use
+``--first SEED --seeds 1``.
 """
 
 from __future__ import annotations

@@ -1,17 +1,21 @@
 """Measures the store on three nodes, compared with the bare disk and Corosync: ``python bench/store.py``.
 
-    --quick        a fifth of the samples, and a shorter idle period
-    --floor-only   only the two floors of every node, without the store
-    --alone        stop pvedaemon and pveproxy, because pmxcfs was measured without listeners
+    --quick        take a fifth of the samples, and shorten the idle period
+    --floor-only   measure only the two floors (see below) on every node, without the store
+    --alone        stop pvedaemon and pveproxy, which listen for changes; the reference figures of
+                   pmxcfs were measured without such listeners
 
-Prints one JSON object. Times are in milliseconds, measured inside the first node through /etc/pve or
-(``socket_``) through the store's socket. Each row includes two floors (lower bounds) from the same minute: an
-fdatasync of one page on the disk of /var/lib/pve-cluster, and the round trip of a totally ordered Corosync
-message of 700 bytes. ``ratio`` divides the row's median by one message plus one fdatasync per change.
-``of_each`` is the cost of one sample for that node's daemons (``turns``: how often a thread was scheduled).
+Prints one JSON object, with one row for each operation. Times are in milliseconds, and are measured inside
+the first node. Operations whose names begin with ``socket_`` use the store's socket.
 
-The goals apply if fdatasync takes less than 0.3 ms. A goal missed on a slower disk is ``met: null``. The
-benchmark removes everything that it creates in the store.
+Each row includes two floors (lower bounds), which are measured right before the operation. One is an
+fdatasync of one page on the disk of /var/lib/pve-cluster. The other is the round trip of a totally ordered
+Corosync message of 700 bytes. A change to the store needs both, so ``ratio`` compares the time per change
+with their sum. ``of_each`` is the CPU cost of one sample for pve-cluster and corosync on the first node. Its
+field ``turns`` counts how often their threads were scheduled.
+
+The goals apply if fdatasync takes less than 0.3 ms. On a slower disk, a missed goal is shown as ``met:
+null``. The benchmark removes everything that it creates in the store.
 """
 
 from __future__ import annotations
@@ -34,7 +38,7 @@ from kvorum.lab import Lab, plan
 from kvorum.lab.demo import Stage
 
 Figures: TypeAlias = dict[str, Any]
-"""A probe's JSON result."""
+"""The JSON result of a probe (a command of ``store_node``)."""
 
 NODES = 3
 SAMPLES, QUICK_SAMPLES = 300, 60
@@ -63,7 +67,10 @@ PMXCFS_MS = {
     "lock_unlock": 2.1,
     "unlink": 0.8,
 }
-"""Medians on three nodes with the same Corosync. They were measured once, not in this run."""
+"""The medians of pmxcfs, Proxmox VE's store, on three nodes with the same Corosync.
+
+They were measured once, not in this run.
+"""
 PMXCFS_MB = 20
 GOALS_MS = PMXCFS_MS | {
     "write_400_kb": 10.0,
@@ -94,7 +101,7 @@ CHANGES = {
 
 
 class Nodes:
-    """The lab's cluster, with the probe scripts installed during the block."""
+    """Runs probes on the lab's nodes. The probe scripts are installed for the ``with`` block."""
 
     def __init__(self, stage: Stage) -> None:
         self._stage = stage
@@ -124,7 +131,7 @@ class Nodes:
 
     @contextmanager
     def nobody_listening(self) -> Iterator[None]:
-        """Stops the daemons that listen for store changes during the block."""
+        """Stops pveproxy and pvedaemon during the block, so that nobody listens for store changes."""
         for node in self.names:
             self._stage.run(node, "systemctl", "stop", *LISTENING)
         try:
@@ -181,7 +188,7 @@ def _figures(name: str, row: Figures) -> Figures:
 
 
 def _met(reached: bool, row: Figures) -> bool | None:
-    """Returns whether a goal was met; ``None`` if it was missed on a disk too slow for the goal."""
+    """Returns whether a goal was met, or ``None`` if it was missed and the disk is too slow for the goals."""
     return None if not reached and median(row["fdatasync_ms"]) >= GOALS_HOLD_BELOW_MS else reached
 
 
@@ -230,7 +237,7 @@ def measure(nodes: Nodes, options: argparse.Namespace) -> Figures:
 
 
 def floors(nodes: Nodes, options: argparse.Namespace) -> Figures:
-    """The two floors of each node, one node after the other."""
+    """Measures the two floors on one node after the other."""
     count = QUICK_SAMPLES if options.quick else SAMPLES
     told = {}
     for node in nodes.names:
@@ -240,7 +247,7 @@ def floors(nodes: Nodes, options: argparse.Namespace) -> Figures:
 
 
 def main() -> None:
-    """Form the cluster if there is none yet, measure, print."""
+    """Form the cluster if there is none yet, run the measurements, and print the figures."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true")
     parser.add_argument("--floor-only", action="store_true")

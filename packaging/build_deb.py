@@ -1,8 +1,9 @@
-"""``make deb``: builds dist/kvorum_VERSION_amd64.deb for Debian 13, the same bytes for the same commit.
+"""Builds dist/kvorum_VERSION_amd64.deb for Debian 13 (``make deb``). The same commit gives the same bytes.
 
-The virtual environment is built at its final path in a copy of Debian 13's root file system, so that the
-interpreter, compiled modules and paths match the node's. That copy gets the host's CA certificates and name
-servers. Only /usr/lib/kvorum goes from it into the package.
+The virtual environment is built in the *build root*, a copy of Debian 13's root file system. It is built at
+its final path, so that the interpreter, compiled modules and paths match those on a node. The build root gets
+the host's CA certificates and name servers. Only /usr/lib/kvorum is copied from the build root into the
+package.
 """
 
 from __future__ import annotations
@@ -34,15 +35,18 @@ HOME = Path("usr/lib/kvorum")
 """The path of the virtual environment, in the package and in the build root."""
 CA_BUNDLES = ("/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt")
 BARE = ("pct", "pvereport", "pveversion")
-"""Programs without subcommands, for which there is nothing to complete."""
+"""Programs without subcommands. They get no shell completion."""
 ALWAYS = ("pvecm", "pvesh", "qm", *BARE)
-"""Commands to install in addition to those in the generated table."""
+"""Commands to install in addition to those in ``cli/commands.json``."""
 CFLAGS = (
     "-O2 -g -Wno-error -Wno-incompatible-pointer-types -Wno-implicit-function-declaration -Wno-int-conversion"
 )
-"""For compiled dependencies: GCC 14 (Debian 13) treats some warnings in rrdtool 0.1.16 as errors."""
+"""Compiler flags for the dependencies.
+
+Without them, GCC 14 (Debian 13) treats some warnings in rrdtool 0.1.16 as errors.
+"""
 PIP_SETTINGS = ("index-url", "extra-index-url", "proxy", "trusted-host", "timeout", "retries")
-"""The settings taken from the host's pip. They are passed as environment variables and never written."""
+"""The settings taken from the host's pip. They are passed as environment variables, never in a file."""
 
 
 def main() -> int:
@@ -79,7 +83,7 @@ def build(target: Path, compression: Sequence[str] = ("-Zxz", "-z3")) -> Path:
         unfinished.rename(deb)
         for old in target.glob("kvorum_*_amd64.deb"):
             if old != deb:
-                old.unlink()  # `apt install ./dist/kvorum_*.deb` names one package
+                old.unlink()  # so that `apt install ./dist/kvorum_*.deb` matches only one file
     return deb
 
 
@@ -168,12 +172,12 @@ def environment(root: Path) -> None:
 
 
 def cached_base(root: Path) -> bytes:
-    """Returns the build root's list of installed packages, which identifies it in the cache key."""
+    """Returns the build root's list of installed packages, which is part of the cache key."""
     return (root / "var/lib/dpkg/status").read_bytes()
 
 
 def keep(root: Path, kept: Path) -> None:
-    """Caches the builder and the dependencies, so that a rebuild after a source change takes seconds."""
+    """Caches the build tools and the dependencies, so that a rebuild after a source change takes seconds."""
     with alone(kept.parent, say):
         for old in kept.parent.glob("venv-*"):
             if old != kept:
@@ -192,7 +196,10 @@ def say(line: str) -> None:
 
 
 def pip_settings() -> dict[str, str]:
-    """Returns the host's package index settings as variables, because the build root can't read its files."""
+    """Returns the host's pip and proxy settings as environment variables.
+
+    pip in the build root needs them in this form, because it can't read the host's configuration files.
+    """
     listed = subprocess.run(
         [sys.executable, "-m", "pip", "config", "list"], capture_output=True, text=True, check=False
     )
@@ -223,7 +230,7 @@ def tidy(root: Path) -> None:
     for cache in [*home.rglob("__pycache__")]:
         shutil.rmtree(cache)
     for packages in home.glob("lib/python3.*/site-packages"):
-        for tests in (*packages.glob("*/tests"), *packages.glob("slapdtest")):  # the latter is python-ldap's
+        for tests in (*packages.glob("*/tests"), *packages.glob("slapdtest")):  # slapdtest: from python-ldap
             shutil.rmtree(tests)
         for info in packages.glob("*.dist-info"):
             for name in ("direct_url.json", "REQUESTED", "RECORD"):
@@ -289,7 +296,7 @@ def add_control(content: Path, version: str) -> None:
 
 
 def date(content: Path) -> None:
-    """Sets all timestamps to the commit's time, including the older ones of cached dependencies."""
+    """Sets the timestamps of all files to ``epoch()``, even on older files that come from the cache."""
     for path in (content, *content.rglob("*")):
         os.utime(path, (epoch(), epoch()), follow_symlinks=False)
 

@@ -1,4 +1,4 @@
-"""Builds the web page for a wheel or sdist if the checkout lacks it, as in an install from a git URL."""
+"""Builds the web page for a wheel or sdist if it isn't built yet, as in an install from a git URL."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class PageHook(BuildHookInterface):  # type: ignore[type-arg]
         return [NODE] if self._lacks_page() else []
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        """Build the page where it is missing; an editable install is left to ``make``."""
+        """Build the page if it is missing. Does nothing for an editable install, where ``make`` builds it."""
         if version == "editable" or not self._lacks_page():
             return
         path = os.pathsep.join([sysconfig.get_path("scripts"), os.environ.get("PATH", "")])

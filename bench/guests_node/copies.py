@@ -4,9 +4,12 @@
 
 VMID and VMID+1 must be free. FORMATS is ``qcow2,raw`` or one of the two.
 
-Prints {ROW: {SIDE: […]}} in seconds. The row ``small`` imports 1 MiB and so shows the overhead. ``ours`` is
-our command, ``convert`` is qemu-img alone, and ``synced`` adds the fsync that a copy needs to survive a power
-cut; ours includes it. All pending writes are flushed before each measurement.
+Prints {OPERATION: {VARIANT: […]}} in seconds. The operation ``small`` imports only 1 MiB, so it shows the
+fixed overhead. All pending writes are flushed before each measurement. The variants are:
+
+- ``ours``: our command, which includes the fsync that a copy needs to survive a power cut;
+- ``convert``: qemu-img alone;
+- ``synced``: qemu-img followed by an fsync.
 """
 
 import json

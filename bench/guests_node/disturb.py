@@ -2,7 +2,8 @@
 
     python3 disturb.py PAUSE_S VMID…
 
-Sends SIGKILL to one QEMU after the other. Prints {VMID: at}, in seconds of the host's monotonic clock.
+Sends SIGKILL to one QEMU after the other. Prints {VMID: TIME}, where TIME is the moment of the kill, in
+seconds of the host's monotonic clock.
 """
 
 import json

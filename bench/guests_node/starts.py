@@ -3,9 +3,11 @@
     python3 starts.py VMID ROUNDS
 
 Prints {"ours_running": […], "ours_command": […], "bare_running": […]} in ms, counted from the start of the
-command. ``running``: until QMP reports that the guest runs. ``command``: until ``qm start`` has ended. The
-bare command line comes from ``qm showcmd``. It uses QEMU's own sockets and NAT instead of the descriptors
-that our daemon passes.
+command. The ``running`` times end when QMP reports that the guest runs. ``ours_command`` ends when ``qm
+start`` exits.
+
+The bare command line comes from ``qm showcmd``. Our daemon normally passes sockets and taps to QEMU as file
+descriptors. The bare QEMU opens its own sockets instead, and uses NAT for the network.
 """
 
 import json
@@ -56,7 +58,7 @@ class Qmp:
 
 
 def bare(vmid: str) -> list[str]:
-    """The bare command line."""
+    """Returns the guest's QEMU command line, changed so that it runs without our daemon."""
     line = subprocess.run(["qm", "showcmd", vmid], check=True, capture_output=True, text=True).stdout
     words = []
     for word in shlex.split(line):

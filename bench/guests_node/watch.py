@@ -3,10 +3,11 @@
     python3 watch.py TOKEN VMID,…
 
 Polls this node's API until standard input closes. Prints {"vmid", "status", "at"} for each status change,
-with ``at`` in seconds of the host's monotonic clock. At the end it prints {"stood_still_s": {VMID: …},
-"asked": N}: the longest time that each running guest's row was unchanged, and the number of requests.
+with ``at`` in seconds of the host's monotonic clock.
 
-A running guest's row includes its uptime, so each new report from its node changes the row.
+At the end it prints {"stood_still_s": {VMID: …}, "asked": N}. ``asked`` is the number of requests.
+``stood_still_s`` is the longest time for which a running guest's row stayed unchanged. This time shows how
+stale the row got, because the row includes the guest's uptime, which changes with every report from its node.
 """
 
 import http.client

@@ -1,4 +1,7 @@
-"""Prints the greatest age that a replica's newest restore point reaches on this node within some seconds."""
+"""Watches the replicas on this node for a number of seconds, which is the only argument.
+
+Prints the greatest age, in seconds, that any replica's newest restore point has reached.
+"""
 
 import json
 import sys

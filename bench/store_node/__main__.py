@@ -8,8 +8,9 @@
                       idle SECONDS                measures disk writes and memory while idle
                       clean NODE                  removes what the other commands created in the store
 
-Each command prints one JSON object. Times are in milliseconds. A row includes the floors, measured just
-before it with as many samples, and the CPU time per sample of this node's pve-cluster and corosync.
+Each command prints one JSON object. Times are in milliseconds. A row holds the samples of one operation, and
+the CPU time that pve-cluster and corosync used per sample. It also holds samples of the two floors (the lower
+bounds in ``baseline.py``), which are taken right before the operation.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ async def ready(nodes: int) -> dict[str, object]:
 
 
 def floor(count: int) -> dict[str, object]:
-    """Measures only the two floors."""
+    """Measures only the two floors: an fdatasync and a Corosync message."""
     with measuring(count) as rows:
         rows.measure("nothing", lambda _: None)
     return rows.rows["nothing"]

@@ -1,11 +1,16 @@
-"""Writes and watches on a second node when the measuring node asks. Runs inside that node.
+"""Writes or watches files on a second node, at the request of the measuring node.
 
     python elsewhere.py ADDRESS      prints its port; ends when its standard input closes
 
-Requests and answers are lines of JSON. ``{"write": PATH, "hex": CONTENT}`` writes through /etc/pve and
-answers when the file is closed. ``{"watch": PREFIX, "count": N}`` answers at once, and again after N changes,
-with each change's age in milliseconds. The age counts from the CLOCK_MONOTONIC timestamp in the file's
-content; all nodes of a lab share that clock with their host.
+This script runs inside the second node. Requests and answers are lines of JSON:
+
+- ``{"write": PATH, "hex": CONTENT}`` writes a file through /etc/pve. The answer is sent when the file is
+  closed.
+- ``{"watch": PREFIX, "count": N}`` is answered at once. After N changes, a second answer gives the age of
+  each change on arrival, in milliseconds.
+
+The age is computed from a CLOCK_MONOTONIC timestamp in the file's content. All nodes of a lab share that
+clock with their host.
 """
 
 from __future__ import annotations
@@ -25,7 +30,8 @@ WATCH_S = 300.0
 async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     """Serves one connection until it ends.
 
-    Connects to the store only during a watch, because a listener would take CPU time from the other rows.
+    Connects to the store only during a watch, because a connected client would take CPU time from the other
+    measurements.
     """
 
     def answer(value: object) -> None:

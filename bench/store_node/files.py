@@ -1,4 +1,8 @@
-"""Measures single files: through the kernel, after a remote write, by the socket, and sixteen at once."""
+"""Measures operations on single files.
+
+They run through /etc/pve and through the store's socket, with one writer and with sixteen at once. Reads are
+also measured right after another node has written the file.
+"""
 
 from __future__ import annotations
 
@@ -27,14 +31,14 @@ ANSWER_S = 120.0
 FRESH_S = 1.0
 """How long the kernel may cache content that another node has replaced."""
 APART_S = 0.05
-"""The pause between changes that are watched one by one.
+"""The pause between writes that lets a watcher receive each change on its own.
 
-Under a steady flow, watchers get them in batches.
+Without a pause, watchers get the changes in batches.
 """
 
 
 def measure(count: int, elsewhere: str) -> dict[str, object]:
-    """All rows; ``elsewhere`` is the ADDRESS:PORT of elsewhere.py on another node."""
+    """Measures all file operations. ``elsewhere`` is the ADDRESS:PORT of elsewhere.py on another node."""
     folder = PATHS.etc_pve / FOLDER
     folder.mkdir(exist_ok=True)
     with measuring(count) as rows, other_node(elsewhere) as ask:
@@ -79,8 +83,9 @@ def through_the_kernel(rows: Rows, folder: Path) -> None:
 def after_another_node(rows: Rows, folder: Path, ask: Callable[..., object]) -> None:
     """Measures reads right after a write on another node, and repeats a read that was stale.
 
-    The kernel's cache is invalidated in parallel with the acknowledgement (docs/design/store.md). So a read
-    may return the previous content, but nothing else.
+    A write can be acknowledged while this node's kernel cache is still being invalidated
+    (docs/design/store.md). So a read may briefly return the previous content. Any other content ends the
+    benchmark with an error.
     """
     path = folder / "elsewhere"
     contents = [b"%d\n" % number * 100 for number in range(rows.count)]
@@ -124,7 +129,7 @@ async def through_the_socket(rows: Rows, ask: Callable[..., object]) -> None:
 
 
 def crowd_of_files(folder: Path, each: int) -> list[float]:
-    """16 threads, each writing a file of its own again and again through the kernel."""
+    """Times 16 threads that write through /etc/pve. Each thread writes its own file ``each`` times."""
     took: list[float] = []
 
     def write(number: int) -> None:
@@ -139,7 +144,7 @@ def crowd_of_files(folder: Path, each: int) -> list[float]:
 
 
 async def crowd_of_requests(each: int) -> list[float]:
-    """16 tasks of one daemon, each writing a file of its own again and again by the socket."""
+    """Times 16 tasks that share one connection to the store. Each task writes its own file ``each`` times."""
     took: list[float] = []
 
     async def write(number: int) -> None:
@@ -164,7 +169,7 @@ def put(path: str | Path, data: bytes, more: int = os.O_TRUNC) -> None:
 
 
 def get(path: str | Path) -> bytes:
-    """Read a whole file: open, read until nothing comes, close."""
+    """Read a whole file: open, read to the end, close."""
     opened = os.open(path, os.O_RDONLY)
     try:
         parts = []
@@ -177,7 +182,10 @@ def get(path: str | Path) -> bytes:
 
 @contextmanager
 def other_node(address: str) -> Iterator[Callable[..., object]]:
-    """Yields a function that sends a request to elsewhere.py. Without arguments, it only reads an answer."""
+    """Yields a function that sends a request to elsewhere.py and returns the answer.
+
+    If the function is called without arguments, it sends nothing and returns the next answer.
+    """
     host, _, port = address.rpartition(":")
     with (
         socket.create_connection((host, int(port)), timeout=ANSWER_S) as connection,

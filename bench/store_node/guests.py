@@ -1,4 +1,4 @@
-"""Measures a store with 2,000 guests: reading their lists, and the sync of a fresh node."""
+"""Measures a store with 2,000 guests: how fast it lists them, and how fast an empty node fetches them."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from kvorum.store import StoreClient, Write
 
 IDS = range(100_000, 102_000)
 AT_ONCE = 100
-"""Guests in one transaction."""
+"""The number of guests that are written in one transaction."""
 ASIDE = "kvorum-bench"
 """The folder that keeps a node's old database until the new one is complete."""
 SYNC_S = 60.0
@@ -42,7 +42,7 @@ vmgenid: 00000000-0000-4000-9000-{vmid:012d}
 
 
 def measure(node: str, count: int) -> dict[str, object]:
-    """Creates the guests, then reads their lists, both unchanged and right after a change."""
+    """Creates the guests, then times listing them, both without changes and right after a change."""
     made_ms = asyncio.run(make(node))
     vmlist, listing = PATHS.etc_pve / ".vmlist", PATHS.etc_pve / "qemu-server"
 
@@ -110,7 +110,7 @@ def place(node: str, vmid: int) -> str:
 
 
 def config(vmid: int) -> bytes:
-    """A guest's configuration of the usual length."""
+    """Returns a guest configuration of typical length."""
     return CONFIG.format(vmid=vmid, high=vmid >> 8 & 0xFF, low=vmid & 0xFF).encode()
 
 

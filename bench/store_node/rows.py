@@ -1,4 +1,8 @@
-"""Measures a row: first the two floors, then the operation and its cost for the local daemons."""
+"""Measures one operation at a time. The samples of an operation form a *row* of the output.
+
+Each row starts with the two floors (the lower bounds in ``baseline.py``). Then the operation is timed, and
+the CPU time of the local daemons is recorded.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +37,11 @@ class Rows:
         count: int = 0,
         before_each: Callable[[int], object] | None = None,
     ) -> None:
-        """Measures ``count`` samples. ``before_each`` is not timed; with it, the row has no CPU cost."""
+        """Times ``count`` calls of ``act``.
+
+        ``before_each`` runs before each call, and is not timed. If it is given, the row leaves out the
+        daemons' CPU time, which would include the work for ``before_each``.
+        """
         samples = count or self.count
         with self._row(name, samples) as row:
             if before_each is None:
@@ -80,7 +88,11 @@ class Rows:
         self.rows[name] = row
 
     def _used(self) -> dict[str, list[int]]:
-        """Returns each unit's ns on a CPU, ns waiting for one, and time slices (proc_pid_schedstat)."""
+        """Returns three counters for each unit (proc_pid_schedstat).
+
+        They are the nanoseconds spent on a CPU, the nanoseconds spent waiting for a CPU, and the number of
+        time slices.
+        """
         return {unit: _schedstat(pid) for unit, pid in self._pids.items()}
 
 
@@ -103,7 +115,10 @@ def _schedstat(pid: int) -> list[int]:
 
 @contextmanager
 def measuring(count: int) -> Iterator[Rows]:
-    """Yields ``Rows`` with ``count`` samples each. The disk floor is measured on pve-cluster's disk."""
+    """Yields a ``Rows`` that takes ``count`` samples per row.
+
+    The fdatasync floor is measured on the disk that holds pve-cluster's database.
+    """
     with ExitStack() as stack:
         floor = Floor(PATHS.database.parent)
         stack.callback(floor.close)
@@ -113,7 +128,7 @@ def measuring(count: int) -> Iterator[Rows]:
 
 
 def main_pid(unit: str) -> int:
-    """A unit's main process."""
+    """Returns the pid of a unit's main process."""
     asked = ["systemctl", "show", "--property=MainPID", "--value", unit]
     return int(subprocess.run(asked, check=True, capture_output=True, text=True, timeout=10).stdout)
 
