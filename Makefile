@@ -18,6 +18,7 @@ VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)
 DEB := dist/kvorum_$(VERSION)_amd64.deb
 SOURCES := $(shell find src -name '*.py' -o -name '*.json' -o -path 'src/*.bash')
 PACKAGING := $(shell find packaging -type f -not -path '*/__pycache__/*')
+MANUAL := README.md CONTRIBUTING.md $(shell find docs -name '*.md')
 UI := $(if $(wildcard ui/package.json),$(shell find ui -type f -not -path 'ui/node_modules/*'),)
 PAGE := $(if $(wildcard ui/package.json),src/kvorum/server/page/index.html,)
 TESTS := $(wildcard tests/unit tests/sim tests/lab tests/ui)
@@ -127,7 +128,7 @@ build/venv: requirements-dev.txt pyproject.toml packaging/requirements-build.txt
 	$(BIN)/pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation --editable .
 	@mkdir -p build && touch $@
 
-$(DEB): $(SOURCES) $(PACKAGING) requirements.txt pyproject.toml README.md $(PAGE) | build/packages build/venv
+$(DEB): $(SOURCES) $(PACKAGING) requirements.txt pyproject.toml $(MANUAL) $(PAGE) | build/packages build/venv
 	$(BIN)/python packaging/build_deb.py
 
 ui/node_modules/.stamp: ui/package.json ui/package-lock.json | build/venv
