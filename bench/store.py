@@ -149,7 +149,7 @@ class Nodes:
             assert process.stdin is not None and process.stdout is not None
             try:
                 if not (port := process.stdout.readline().decode().strip()):
-                    sys.exit(f"the bench's part on {node} ended at once: its words are above")
+                    sys.exit(f"the benchmark on {node} exited at once; see its output above")
                 yield f"{address}:{port}"
             finally:
                 process.stdin.close()

@@ -42,6 +42,9 @@ def main(token: str, vmids: str) -> None:
             elif row["status"] == "running" and vmid in since:
                 still[vmid] = max(still.get(vmid, 0.0), at - since[vmid])
             rows[vmid], since[vmid] = row, at
+    for vmid, row in rows.items():  # a row that froze for good has no later change that would count it
+        if row["status"] == "running":
+            still[vmid] = max(still.get(vmid, 0.0), at - since[vmid])
     print(json.dumps({"stood_still_s": still, "asked": asked}), flush=True)
 
 

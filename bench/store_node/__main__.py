@@ -45,7 +45,7 @@ async def ready(nodes: int) -> dict[str, object]:
                 seen = membership.reason or f"{online} are online"
     except TimeoutError:
         pass
-    sys.exit(f"{nodes} nodes did not come to write together within {READY_S:g} s: {seen}")
+    sys.exit(f"{nodes} nodes did not become writable together within {READY_S:g} s: {seen}")
 
 
 def floor(count: int) -> dict[str, object]:

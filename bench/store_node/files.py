@@ -197,7 +197,7 @@ def other_node(address: str) -> Iterator[Callable[..., object]]:
                 stream.write(json.dumps(words) + "\n")
                 stream.flush()
             if not (line := stream.readline()):
-                sys.exit("the other node's part of the bench ended: its words are above")
+                sys.exit("the benchmark on the other node exited; see its output above")
             return json.loads(line)
 
         yield ask
