@@ -7,7 +7,7 @@ import { TextProvider } from "./i18n/text";
 import { App } from "./shell/App";
 import { Boundary } from "./shell/Boundary";
 import { applyTheme } from "./shell/theme";
-// These come last, so that their rules override those of the components.
+// The style sheets come last, so that their rules override the components' rules.
 import "@patternfly/react-core/dist/styles/base.css";
 import "./shell/page.css";
 

@@ -1,4 +1,4 @@
-/** Second factors: generators of one-time passwords, security keys and recovery keys. */
+/** Manages the user's second factors: authenticator apps, security keys and recovery keys. */
 
 import { useState } from "react";
 import { Button, Form } from "@patternfly/react-core";

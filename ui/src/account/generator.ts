@@ -1,7 +1,7 @@
-/** One-time passwords (RFC 6238): the secret, and the address that authenticator apps read. Pure. */
+/** Builds the secret for one-time passwords (RFC 6238) and the otpauth URI that authenticator apps read. Pure. */
 
 const BASE32 = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
-/** 160 bits, as RFC 4226 recommends. */
+/** The length of a secret: 160 bits, as RFC 4226 recommends. */
 export const SECRET_BYTES = 20;
 
 /** Encodes bytes as base32 (RFC 4648) without padding. */
@@ -21,7 +21,7 @@ export function base32(bytes: Uint8Array): string {
   return bits > 0 ? text + BASE32.charAt((value << (5 - bits)) & 31) : text;
 }
 
-/** Returns the address for the QR code. */
+/** Returns the otpauth URI that the QR code contains. */
 export function otpauth(user: string, secret: string, issuer: string): string {
   const label = `${encodeURIComponent(issuer)}:${encodeURIComponent(user)}`;
   return `otpauth://totp/${label}?secret=${secret}&issuer=${encodeURIComponent(issuer)}&algorithm=SHA1&digits=6&period=30`;

@@ -12,7 +12,7 @@ export const useFactors = (user: string) => useLive<Factor[]>([ACCOUNT, "tfa", u
 export const useTokens = (user: string) =>
   useLive<ApiToken[]>([ACCOUNT, "token", user], `${userPath("users", user)}/token`);
 
-/** Whether the server wants the user's own password with a change. Only root@pam doesn't need it. */
+/** Returns whether the user must confirm a change with their password. Everyone except root@pam must. */
 export const mustConfirm = (user: string): boolean => user !== "root@pam";
 
 export interface NewToken {
@@ -35,7 +35,7 @@ export async function removeToken(user: string, tokenid: string): Promise<void> 
   await change("DELETE", `${userPath("users", user)}/token/${encodeURIComponent(tokenid)}`);
 }
 
-/** Adds an authenticator app. `value` is the password that the app shows now. */
+/** Adds an authenticator app. `value` is the one-time password that the app currently shows. */
 export async function addGenerator(
   user: string,
   generator: { uri: string; value: string; description: string },
@@ -45,7 +45,7 @@ export async function addGenerator(
   await change("POST", userPath("tfa", user), { type: "totp", totp, value, description, password });
 }
 
-/** Registers a security key or passkey, which the browser asks for. */
+/** Registers a security key or passkey. The browser prompts the user for it. */
 export async function addSecurityKey(user: string, description: string, password: string | undefined): Promise<void> {
   const path = userPath("tfa", user);
   const asked = await call<{ challenge: string }>("POST", path, { type: "webauthn", password });

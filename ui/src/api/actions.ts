@@ -12,7 +12,7 @@ export interface Migration {
   withLocalDisks: boolean;
 }
 
-/** Starts, resumes, shuts down, reboots, hibernates, stops or resets a guest. "stop" is like a power cut, and "reset" like the reset button. */
+/** Changes a guest's power state. "stop" is like a power cut, and "reset" is like pressing the reset button. */
 export async function power(node: string, vmid: number, action: PowerAction): Promise<string> {
   if (action === "hibernate") return task(`${guestPath(node, vmid)}/status/suspend`, { todisk: 1 });
   return task(`${guestPath(node, vmid)}/status/${action}`);

@@ -29,7 +29,7 @@ export interface BackupRow extends BackupVolume {
 }
 
 export interface Backups {
-  /** Sorted from the newest. */
+  /** The backups, newest first. */
   rows: readonly BackupRow[];
   /** The storages that do not answer. */
   silent: readonly Place[];
@@ -39,7 +39,7 @@ export interface Backups {
 export const takesBackups = (storages: readonly StorageRow[]): readonly string[] =>
   storages.filter(({ content }) => content.split(",").includes("backup")).map(({ storage }) => storage);
 
-/** Returns a guest's backups in these places. A storage that does not answer doesn't hide the others. */
+/** Returns a guest's backups on the given storages. If one storage does not answer, the others are still listed. */
 export const useBackups = (vmid: number, places: readonly Place[]) =>
   useQuery({
     queryKey: ["backups", vmid, places],
@@ -47,7 +47,7 @@ export const useBackups = (vmid: number, places: readonly Place[]) =>
       const answers = await Promise.allSettled(places.map((place) => backupsIn(vmid, place)));
       const rows = answers.flatMap((answer) => (answer.status === "fulfilled" ? answer.value : []));
       const found = new Map<string, BackupRow>();
-      // Several nodes may see the same file if a shared storage is not marked as such. The first place counts.
+      // Several nodes may list the same file if a shared storage is not marked as shared. Keep the first row.
       for (const row of rows) if (!found.has(row.volid)) found.set(row.volid, row);
       return {
         rows: [...found.values()].sort((a, b) => (b.ctime ?? 0) - (a.ctime ?? 0)),
@@ -87,5 +87,5 @@ export interface LastBackup {
   overdue: Flag | boolean;
 }
 
-/** Returns each VM's last good backup, or nothing from an older server. */
+/** Returns each VM's last good backup. The list is empty if the server is too old to have this method. */
 export const useLastBackups = () => useLive<LastBackup[]>(["last backups"], "/kvorum/cluster/backups", { missing: [], untold: true });

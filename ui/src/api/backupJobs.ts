@@ -7,7 +7,7 @@ import type { Flag } from "./types";
 
 const PATH = "/cluster/backup";
 
-/** A row of GET /cluster/backup: the job's settings by their names in jobs.cfg, and the fields below. */
+/** A row of GET /cluster/backup. Besides the fields below, it has the job's settings under their names in jobs.cfg. */
 export interface BackupJob {
   id: string;
   enabled: Flag | boolean;
@@ -34,7 +34,7 @@ export const addJob = (wanted: Parameters) => change("POST", PATH, wanted);
 export const changeJob = (id: string, wanted: Parameters) => change("PUT", jobPath(id), wanted);
 export const removeJob = (id: string) => change("DELETE", jobPath(id));
 
-/** Runs a job on these nodes now. Returns the UPIDs of the tasks. Nodes without VMs of the job have none. */
+/** Runs a job on these nodes now, and returns the UPIDs of the tasks. A node with none of the job's VMs starts no task. */
 export async function runJob(nodes: readonly string[], options: Parameters): Promise<string[]> {
   const begun = nodes.map((node) => call<string>("POST", `${nodePath(node)}/vzdump`, options));
   const answers = await Promise.all(begun).finally(() => void refreshAll());

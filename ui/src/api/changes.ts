@@ -1,4 +1,4 @@
-/** Applies the stream's events to the page's data, and selects the data to request again. Pure. */
+/** Applies the server's events to the page's cached data, and determines which data must be requested again. Pure. */
 
 import type { ClusterStatusRow, GuestStatus, Resource, TaskRow } from "./types";
 
@@ -74,7 +74,7 @@ export function applyMembership(rows: ClusterStatusRow[], changes: readonly Chan
   });
 }
 
-/** Data that no event contains completely, as beginnings of query keys. It has to be requested again. */
+/** A prefix of query keys. It names cached data that events can't update, so the page must request it again. */
 export type Stale = readonly (string | number)[];
 
 const CLUSTER: Stale[] = [["status"], ["quorum"], ["votes"], ["migrate"], ["join"], ["device"], ["forecast"]];
@@ -83,12 +83,14 @@ const BY_TASK: Stale[] = [["volumes"], ["storages"], ["history"], ["backups"], [
 const CERTIFICATE_FILE = /^nodes\/([^/]+)\/[^/]+-ssl\.pem$/;
 const GUEST_FILE = /^nodes\/[^/]+\/qemu-server\/(\d+)\.conf$/;
 
-/** Data that is read from a guest's file. */
+/** Data that comes from a guest's configuration file. */
 const OF_GUEST = ["config", "pending", "snapshots", "guest", "migrate"];
 
 /**
- * Returns the data that the changes make outdated. `rows` are the resources before the changes. A newer list may already
- * contain them, so a guest's last state from its own node (`told`) is compared, too.
+ * Returns the query keys of the data that the changes make outdated.
+ *
+ * `rows` is the cached list of resources, and each change is compared with it. A recent request may already have brought the
+ * change into that list. So a guest's new state is also compared with `told`, the state that its own node last reported.
  */
 export function madeStale(
   rows: readonly Resource[],

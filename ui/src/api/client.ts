@@ -2,13 +2,13 @@
 
 import { words } from "../i18n/current";
 
-/** A refused or failed request. `message` is the server's own sentence. The `status` is 0 if there was no answer. */
+/** A refused or failed request. `message` is the error text for the user. `status` is 0 if there was no answer. */
 export class ApiError extends Error {
   constructor(
     readonly status: number,
     message: string,
     readonly fields: Readonly<Record<string, string>> = {},
-    /** The sentence without the errors of single parameters, which `fields` has. */
+    /** The error message without the errors of individual parameters. Those are in `fields`. */
     readonly head: string = message,
   ) {
     super(message);
@@ -16,28 +16,28 @@ export class ApiError extends Error {
   }
 }
 
-/** Whether a save was refused because somebody else had changed the same file. */
+/** Returns whether a save was refused because somebody else had changed the same file. */
 export const isEdited = (error: unknown): boolean => error instanceof ApiError && error.message === words().errors.edited;
 
-/** Whether there was no answer, from this server or from the node that it asked. */
+/** Returns whether a request got no answer, either from this server or from the node to which it was forwarded. */
 export const isSilent = (error: unknown): boolean => error instanceof ApiError && (error.status === 0 || SILENT.has(error.status));
 
 export type Verb = "GET" | "POST" | "PUT" | "DELETE";
-/** An array is sent as its name repeated with each value. */
+/** The parameters of a request. An array is sent by repeating the name: `a=1&a=2`. */
 export type Parameters = Readonly<Record<string, string | number | readonly string[] | undefined>>;
 
 const SENDS_PASSWORD = /^\/(access\/(ticket|password|tfa\/)|cluster\/config\/join$|kvorum\/cluster\/qdevice$)/;
-/** Status codes of a proxy, or of a node that got no answer from another one. */
+/** The status codes with which a proxy or a node reports that it could not reach the next server. */
 const SILENT = new Set([502, 504, 595, 596]);
-/** The server's sentence when the digest of a save is not that of the file. */
+/** The server's error message when a save carries an outdated digest of the file. */
 const EDITED = /detected modified configuration/;
-/** How long to wait for an answer. Changes take longer, because they may ask other nodes first. */
+/** How long to wait for an answer. Changes get more time than reads, because the server may have to ask other nodes. */
 const DEADLINE_MS = { asked: 30_000, changed: 90_000 };
 
 let csrfToken = "";
 let onUnauthorized: (reason: string) => void = () => undefined;
 
-/** Sets the token that is sent with every change from now on. */
+/** Sets the CSRF token that is sent with every change from now on. */
 export function setCsrfToken(token: string): void {
   csrfToken = token;
 }
@@ -50,8 +50,8 @@ export function whenUnauthorized(listener: (reason: string) => void): void {
 /**
  * Calls `/api2/json{path}` and returns the answer's data.
  *
- * Throws ApiError with the server's sentence. Status 401 also ends the session, unless the request has a password,
- * which may be wrong.
+ * Throws ApiError with the server's message. Status 401 also ends the session. Requests that carry a password are an exception,
+ * because for them 401 may just mean that the password is wrong.
  */
 export async function call<T>(verb: Verb, path: string, parameters: Parameters = {}): Promise<T> {
   return (await exchange(verb, path, parameters)).data as T;
@@ -62,24 +62,24 @@ export async function readWhole<Answer extends Body>(path: string): Promise<Answ
   return (await exchange("GET", path, {})) as Answer;
 }
 
-/** Requests a file, like `call`. A link would not do, because each answer may differ. */
+/** Downloads a file with a POST request, and throws like `call`. A plain link won't do, because each answer may differ. */
 export async function readFile(format: string, path: string, parameters: Parameters = {}): Promise<Blob> {
   const response = await send("POST", path, encode(parameters), format);
   return response.ok ? response.blob() : refused(response, path, await readBody(response));
 }
 
-/** Returns the headers for a change that does not use `call`. */
+/** Returns the CSRF header for a change that is sent without `call`, such as an upload. */
 export function csrfHeaders(): Readonly<Record<string, string>> {
   return { CSRFPreventionToken: csrfToken };
 }
 
-/** Returns the data of an answer to a change that did not use `call`. Throws the refusal. */
+/** Parses the answer to a request that was sent without `call`. Returns its data, or the error message as `failure`. */
 export function refusalIn(status: number, reason: string, text: string): { data?: unknown; failure?: string } {
   let body: Body = {};
   try {
     body = (JSON.parse(text) as Body | null) ?? {};
   } catch {
-    // a proxy's own page has no sentence for the user
+    // The body is not JSON. It may be a proxy's error page, which has no message for the user.
   }
   if (status >= 200 && status < 300) return { data: body.data };
   const response = { status, statusText: reason } as Response;
@@ -100,7 +100,8 @@ function refused(response: Response, path: string, body: Body): never {
 }
 
 async function send(verb: Verb, path: string, form: URLSearchParams, format = "json"): Promise<Response> {
-  const query = verb === "GET"; // a DELETE may carry a password, too, and logs contain URLs
+  // Only GET puts its parameters into the URL. A DELETE may carry a password, and URLs end up in logs.
+  const query = verb === "GET";
   const suffix = query && form.size > 0 ? `?${form.toString()}` : "";
   const request: RequestInit = {
     method: verb,
@@ -113,7 +114,7 @@ async function send(verb: Verb, path: string, form: URLSearchParams, format = "j
   try {
     return await fetch(`/api2/${format}${path}${suffix}`, request);
   } catch {
-    throw new ApiError(0, words().errors.silent); // the browser's own message, "Failed to fetch", says no more
+    throw new ApiError(0, words().errors.silent); // The browser's own message, "Failed to fetch", adds nothing.
   }
 }
 
@@ -127,7 +128,7 @@ function encode(parameters: Parameters): URLSearchParams {
   return form;
 }
 
-/** The parts of every answer. Lists may have more beside their data. */
+/** The fields that any answer may have. Some lists come with additional fields next to `data`. */
 export interface Body {
   data?: unknown;
   message?: string;
@@ -143,7 +144,7 @@ async function readBody(response: Response): Promise<Body> {
   }
 }
 
-/** Returns the page's own sentence for an error, or undefined to show the server's. */
+/** Returns the page's translated message for a known error. Returns undefined if the server's message should be shown. */
 export function inWords(status: number, head: string, path: string): string | undefined {
   const { errors } = words();
   if (status === 401 && /invalid (PVE ticket|csrf token)|^no ticket/i.test(head)) return errors.expired;
@@ -153,7 +154,7 @@ export function inWords(status: number, head: string, path: string): string | un
   return node === undefined ? errors.silent : errors.silentNode(decodeURIComponent(node));
 }
 
-/** Returns the sentence to show: the body's message or the reason phrase, and the errors of single parameters. */
+/** Returns the server's error message (or the HTTP reason phrase), followed by one line for each invalid parameter. */
 function sentence(response: Response, body: Body): string {
   const fields = Object.entries(body.errors ?? {}).map(([name, text]) => `${name}: ${text.trim()}`);
   return [headOf(response, body), ...fields].join("\n");

@@ -20,13 +20,13 @@ const DEVICE = "/kvorum/cluster/qdevice";
 export const useNetwork = (node: string) => useLive<NetworkRow[]>(["network", node], `${nodePath(node)}/network`);
 export const useJoinAnswer = () => useLive<JoinAnswer>(["join"], "/cluster/config/join");
 export const useJoinTokens = () => useLive<JoinToken[]>(["tokens"], TOKENS);
-/** The QDevice's daemon starts, and loses QNetd, without an event. */
+/** Returns the QDevice's status. It is polled, because no event reports that its daemon has started or has lost QNetd. */
 export const useDevice = () =>
   useLive<DeviceStatus>(["device"], "/cluster/config/qdevice", { missing: NO_DEVICE, untold: true });
 export const usePageCertificate = (node: string) =>
   useLive<PageCertificate | null>(["certificate", node], certificatePath(node), { missing: null });
 
-/** Returns the quorum as it would be with these votes for a node. Sends no request while `votes` is undefined. */
+/** Returns what the quorum would be if `node` had this number of votes. Sends no request while `votes` is undefined. */
 export function useForecast(node: string, votes: number | undefined): Live<VotesForecast> {
   return useQuery({
     queryKey: ["forecast", node, votes],
@@ -67,7 +67,7 @@ export const removeNode = (node: string, force: boolean): Promise<null> =>
   change("DELETE", `/cluster/config/nodes/${encodeURIComponent(node)}`, { force: force ? 1 : undefined });
 export const leaveCluster = (): Promise<string> => change("POST", "/kvorum/cluster/leave");
 
-/** Lets a node's page use the cluster's certificate. */
+/** Makes a node serve its page with the cluster's certificate. */
 export const takeCertificate = (node: string): Promise<boolean> => change("DELETE", certificatePath(node));
 
 /** Returns the fingerprint of a machine's SSH host key, for the user to compare. */
@@ -78,11 +78,11 @@ export interface DeviceSetup {
   password?: string;
   hostkey?: string;
   install?: boolean;
-  /** The algorithm of QNetd. By default, the number of nodes decides. */
+  /** The algorithm of QNetd. By default, it is chosen by the number of nodes. */
   algorithm?: string;
-  /** A command that must succeed on a node so that its side is preferred. */
+  /** A test command for the nodes. If the cluster splits, the QDevice prefers the side on which the command succeeds. */
   heuristics?: string;
-  /** `manual` prints the commands for the other machine. `answer` is the output of the last one. */
+  /** For a setup without SSH. `manual` prints the commands to run on the QNetd host, and `answer` is the last one's output. */
   manual?: boolean;
   answer?: string;
 }

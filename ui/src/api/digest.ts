@@ -6,9 +6,11 @@ import { call, isEdited } from "./client";
 type Save = (digest: string | undefined) => Promise<unknown>;
 
 /**
- * Returns the function with which a dialog saves. It passes on the digest that the settings at `path` had when the dialog
- * opened, so the server refuses the save if somebody else has changed them since. The user then sees this, and the next
- * save replaces that change. `first` is the digest, if the caller has read it already.
+ * Keeps a dialog from overwriting somebody else's change. Returns a wrapper through which the dialog saves.
+ *
+ * The hook reads the digest of the settings at `path` when the dialog opens, and passes it to the save. If the settings have
+ * changed since then, the server refuses the save and the user sees an error. The hook then reads the new digest, so a second
+ * save overwrites the other change. A caller that already has the digest passes it as `first`.
  */
 export function useDigest(path: string | undefined, first?: string): (save: Save) => Promise<void> {
   const digest = useRef<Promise<string | undefined>>(undefined);

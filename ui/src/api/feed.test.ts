@@ -15,7 +15,7 @@ import {
   type Happening,
 } from "./feed";
 
-/** Plays what happens, each a number of ms after the one before; the feed and all effects in order. */
+/** Runs `step` for each input, `after` ms after the previous one. Returns the final state and all effects in order. */
 function play(...happenings: [after: number, Happening][]): { feed: Feed; did: Effect[]; now: number } {
   let feed = NO_FEED;
   let now = 1000;

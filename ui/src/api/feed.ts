@@ -1,60 +1,63 @@
 /**
- * Decides when the page opens and closes its stream of events, and when it sends requests instead. Pure: `step`
- * takes what happened, and returns what to do.
+ * Decides when the page opens and closes its event stream, and when it polls instead. It is a pure state machine:
+ * `step` takes what happened, and returns the next state and what to do.
  *
  *     paused ──shown──► opening ──heard──► live
  *        ▲                 ▲  └─ended─► waiting ──► opening
  *        └── hidden ───────┴──────────────┘
  *
- * - A hidden tab closes its stream after a while, because a browser has only six connections for all tabs of a
- *   host. Later, it continues after the last id. The event `reset` says that this is impossible.
- * - The server regularly sends a sign of life. A stream that is silent for longer is dead, even if its socket is
- *   still open.
- * - If a stream opens but stays silent, a proxy is probably buffering it (`isHeld`). The page then sends slow
- *   requests, and tries the stream again from time to time.
+ * - A hidden tab closes its stream after a while, because all tabs share the browser's six connections to a host.
+ *   When the tab is shown again, it resumes after the last event id. If the server can't resume there, it sends `reset`.
+ * - The server sends a heartbeat every 15 s. A stream that is silent for `SILENT_MS` counts as dead, even if its socket
+ *   is still open.
+ * - If a stream opens but stays silent, a proxy is probably buffering it (`isHeld`). The page then polls slowly, and
+ *   tries the stream again from time to time.
  */
 
 /** How long to wait for the first event, which the server sends at once. */
 export const HELLO_MS = 6_000;
-/** How long a stream may be silent. The server sends something every 15 s. */
+/** How long a stream may be silent before it counts as dead. The server sends a heartbeat every 15 s. */
 export const SILENT_MS = 40_000;
 export const HIDDEN_MS = 20_000;
 export const HELD_AGAIN_MS = 30_000;
 export const ABSENT_AGAIN_MS = 300_000;
 export const LONGEST_PAUSE_MS = 10_000;
 const FIRST_PAUSE_MS = 250;
-/** After this number of silent streams in a row, a proxy is probably buffering them. */
+/** After this many silent streams in a row, the page assumes that a proxy is buffering them. */
 const HELD_AFTER = 2;
 const POLL_MS = 2_000;
 const HELD_POLL_MS = 5_000;
 
 export interface Feed {
   phase: "paused" | "opening" | "live" | "waiting";
-  /** When the phase began, or when a live stream last sent something, in ms. */
+  /** When the phase began, in ms. In the phase `live`, it is the time when data last arrived. */
   since: number;
-  /** How long to wait, in ms. */
+  /** How long the phase `waiting` lasts, in ms. */
   pause: number;
   lastId: string;
-  /** Failed attempts in a row, since the last sign of life. */
+  /** The number of failed attempts since data last arrived. */
   failures: number;
-  /** Streams in a row that were opened and sent nothing. */
+  /** The number of streams in a row that opened but sent nothing. */
   mute: number;
-  /** Since when the page is hidden, in ms. */
+  /** When the page was hidden, in ms; undefined while it is visible. */
   hiddenAt: number | undefined;
 }
 
 export type Happening =
   | { kind: "shown" }
   | { kind: "hidden" }
-  /** Bytes have arrived. `id` is the event's id after them. */
+  /** Data has arrived. `id` is the last event id that the stream has sent so far. */
   | { kind: "heard"; id: string }
-  /** An event about the stream itself. */
+  /** An event has arrived. Only `hello`, `reset` and `expired` matter here, because they concern the stream itself. */
   | { kind: "told"; name: string }
-  /** The stream has ended. `status` is the HTTP status if it never began, or 0 without an answer. `luck` (0 to 1) spreads the retries of many pages. */
+  /**
+   * The stream has ended. If it could not be opened, `status` is the HTTP status, or 0 if there was no answer. `luck` is a random
+   * number from 0 to 1 that varies the pause, so that many pages don't all reconnect at once.
+   */
   | { kind: "ended"; status?: number; luck?: number }
   | { kind: "tick" };
 
-/** `retry`: repeat the requests that failed while there was no stream. */
+/** An action for the caller of `step`. `retry` repeats the requests that failed while there was no stream. */
 export type Effect = "open" | "close" | "refetch" | "retry" | "renew";
 
 export const NO_FEED: Feed = {
@@ -69,7 +72,7 @@ export const NO_FEED: Feed = {
 
 type Step = [Feed, Effect[]];
 
-/** Returns the next state of the feed, and what to do now. `now` is in ms of any steady clock. */
+/** Returns the next state of the feed, and what to do now. `now` is the time of a monotonic clock, in ms. */
 export function step(feed: Feed, happening: Happening, now: number): Step {
   switch (happening.kind) {
     case "shown":
@@ -91,13 +94,13 @@ export function step(feed: Feed, happening: Happening, now: number): Step {
   }
 }
 
-/** Returns the interval for requests in ms, or false while the stream delivers events. */
+/** Returns the polling interval in ms if the stream has failed. Otherwise returns false, which turns polling off. */
 export function pollMs(feed: Feed): number | false {
   if (feed.phase === "live" || feed.phase === "paused" || feed.failures === 0) return false;
   return isHeld(feed) ? HELD_POLL_MS : POLL_MS;
 }
 
-/** Whether a proxy seems to hold the stream back. */
+/** Returns whether a proxy seems to be buffering the stream. */
 export function isHeld(feed: Feed): boolean {
   return feed.mute >= HELD_AFTER;
 }

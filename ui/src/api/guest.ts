@@ -5,7 +5,10 @@ import { digestOf, refreshAll, useGuest, useLive } from "./live";
 import { guestPath, nodePath } from "./paths";
 import type { Flag, NetworkRow } from "./types";
 
-/** A row of GET …/pending: the present value, the value after the next start, or 1 if the setting will be deleted (2: with its volume). */
+/**
+ * A row of GET …/pending. `value` is the current value, and `pending` is the value after the next start. `delete` is 1 if the
+ * setting will be deleted, and 2 if its volume will be deleted as well.
+ */
 export interface PendingRow {
   key: string;
   value?: string | number;
@@ -42,19 +45,21 @@ export interface SnapshotRow {
   vmstate?: Flag | boolean;
 }
 
-/** POST …/vncproxy and …/termproxy. */
+/** The answer of POST …/vncproxy and …/termproxy. */
 export interface ConsoleOffer {
   port: number | string;
   ticket: string;
   user: string;
 }
 
-/** New settings, and `delete`, `revert`, `digest`. */
+/** The parameters of a configuration change: the new settings, and optionally `delete`, `revert` and `digest`. */
 export type Settings = Record<string, string | number | undefined>;
 
 /**
- * Returns a guest's settings, including the `digest` of its file. The digest is requested first. So a change between the
- * two requests makes the server refuse a save, and is never overwritten.
+ * Returns a guest's settings, including the `digest` of its configuration file.
+ *
+ * This takes two requests, and the digest is read first. If the file changes between them, the digest is outdated. The server
+ * then refuses a save, so the change is not overwritten.
  */
 export const usePending = (node: string, vmid: number) =>
   useGuest<PendingRow[]>("pending", node, vmid, "pending", async (verb, path) => {
@@ -91,7 +96,7 @@ export async function nextId(): Promise<string> {
   return String(await call<string | number>("GET", "/cluster/nextid"));
 }
 
-/** Changes settings at once. */
+/** Changes settings synchronously, without a task. */
 export async function setOptions(node: string, vmid: number, settings: Settings): Promise<void> {
   await call<null>("PUT", `${guestPath(node, vmid)}/config`, settings).finally(() => void refreshAll());
 }
@@ -101,7 +106,7 @@ export async function setDevices(node: string, vmid: number, settings: Settings)
   return changed("POST", `${guestPath(node, vmid)}/config`, settings);
 }
 
-/** Enlarges a disk by `+SIZE`. */
+/** Enlarges a disk. `size` has the form `+SIZE`. */
 export async function growDisk(node: string, vmid: number, disk: string, size: string, digest?: string): Promise<string> {
   return changed("PUT", `${guestPath(node, vmid)}/resize`, { disk, size, digest });
 }
@@ -111,7 +116,7 @@ export async function moveDisk(node: string, vmid: number, disk: string, wanted:
   return changed("POST", `${guestPath(node, vmid)}/move_disk`, { disk, ...wanted });
 }
 
-/** Returns the cloud-init settings: those on the drive, and those that apply when the drive is regenerated. */
+/** Returns the settings that are on the cloud-init drive now, and the changes that regenerating the drive would apply. */
 export const useCloudInit = (node: string, vmid: number) => useGuest<PendingRow[]>("cloudinit", node, vmid, "cloudinit");
 
 /** Regenerates the guest's cloud-init drive. */
@@ -158,5 +163,6 @@ function snapshotPath(node: string, vmid: number, name: string): string {
 }
 
 async function changed(verb: "POST" | "PUT" | "DELETE", path: string, parameters: Parameters = {}): Promise<string> {
-  return call<string>(verb, path, parameters).finally(() => void refreshAll()); // Refresh after a refusal, too, because its cause may be a change that is not shown yet.
+  // Refresh after a refusal, too. The cause may be a change that the page does not show yet.
+  return call<string>(verb, path, parameters).finally(() => void refreshAll());
 }

@@ -1,48 +1,51 @@
-/** What the page asks and changes of high availability: its daemons, the guests it manages, its rules. */
+/** The requests for high availability (HA): its daemons, the guests that it manages, and its rules. */
 
 import { useQuery } from "@tanstack/react-query";
 import { call, type Parameters, type Verb } from "./client";
 import { refreshAll, UNTOLD_MS, useLive } from "./live";
 import type { Flag } from "./types";
 
-/** A row of GET /cluster/ha/status/current. What its daemons say of themselves stands in `status` alone. */
+/** A row of GET /cluster/ha/status/current. A daemon's state has no field of its own; it is part of the text `status`. */
 export interface HaRow {
   type: "quorum" | "master" | "fencing" | "lrm" | "service";
   node?: string;
   status: string;
   quorate?: Flag | boolean;
-  /** when a daemon last reported; absent for an agent that does not */
+  /** When the daemon last reported. Missing for an agent that does not report. */
   timestamp?: number;
   "armed-state"?: string;
-  /** of a guest under HA, such as vm:100; without a requested state it is on its way out */
+  /** The resource id of a guest, such as vm:100. If `request_state` is missing, the guest is being removed from HA. */
   sid?: string;
   state?: string;
   request_state?: string;
   max_restart?: number;
   max_relocate?: number;
   comment?: string;
-  /** what is wrong, in a sentence */
+  /** A sentence that describes a problem. */
   "kvorum-trouble"?: string;
-  /** what a guest lacks on the other nodes, in a word */
+  /** A keyword for what the guest would lack on the other nodes, such as `replica`. */
   "kvorum-lacks"?: string;
-  /** the guest went on from a replica, and no other node has a complete one yet */
+  /** Set if the guest has failed over to a replica, and no other node has a complete replica yet. */
   "kvorum-failover"?: Failover;
-  /** its node is lost */
+  /** Set while the guest's node is unreachable and is being fenced. */
   "kvorum-fencing"?: Fencing;
-  /** what it waits for, in a word, and for how many seconds if that is known */
+  /** A keyword for what the guest is waiting for, and the remaining seconds if they are known. */
   "kvorum-waits"?: { cause: string; left?: number };
 }
 
-/** The seconds since a lost node was last heard, and those until its guests can start elsewhere. */
+/** The progress of fencing an unreachable node. `silent` is the number of seconds since the node last reported. */
 export interface Fencing {
   silent: number;
-  /** absent while it is not known */
+  /** The seconds until the node's guests can start elsewhere. Missing while this is unknown. */
   left?: number;
-  /** HA did not protect the guest, so it may still run there */
+  /** Set if HA was not protecting the guest, so it may still be running on the unreachable node. */
   unprotected?: Flag;
 }
 
-/** How a guest went on when `node` failed: from the restore point of `point`, which lacks the last `lost` seconds. */
+/**
+ * A guest's failover to a replica after `node` failed. The guest started from the restore point made at `point` (in Unix
+ * seconds). The writes of the last `lost` seconds before the failure are gone.
+ */
 export interface Failover {
   node: string;
   point: number;
@@ -64,15 +67,15 @@ export interface HaRule {
   rule: string;
   type: "node-affinity" | "resource-affinity";
   resources?: string;
-  /** with priorities, such as n1:2,n2 */
+  /** The nodes with optional priorities, such as n1:2,n2. */
   nodes?: string;
   strict?: Flag | boolean;
   affinity?: "positive" | "negative";
   disable?: Flag | boolean;
   comment?: string;
-  /** the HA group that it stands for */
+  /** Set if this row is really an HA group that is listed as a rule. The value is the group's name. */
   "kvorum-group"?: string;
-  /** why HA can't obey it */
+  /** Why HA ignores the rule. */
   "kvorum-trouble"?: string;
 }
 
@@ -80,17 +83,17 @@ export interface HaRule {
 export interface GuestFate {
   vmid: number;
   target?: string;
-  /** why it stays off, or what it lacks on its target */
+  /** Why the guest stays off, or what it would lack on its target. */
   cause?: string;
 }
 
-/** What becomes of a node's HA guests when it goes off in order. */
+/** What happens to a node's HA guests when the node shuts down or reboots cleanly. */
 export type Then = "recover" | "wait" | "move";
 
-/** A row of GET /kvorum/cluster/ha/outlook: what the loss of a node means. */
+/** A row of GET /kvorum/cluster/ha/outlook: what would happen if a node failed. */
 export interface NodeOutlook {
   node: string;
-  /** the other nodes have a majority of the votes without it */
+  /** Whether the other nodes keep quorum without this one. */
   quorate: Flag | boolean;
   guests: GuestFate[];
   shutdown: Then;
@@ -101,7 +104,7 @@ export const useOutlook = () =>
   useLive<NodeOutlook[]>(["ha", "outlook"], "/kvorum/cluster/ha/outlook", { missing: NO_OUTLOOK, untold: true });
 const NO_OUTLOOK: NodeOutlook[] = [];
 
-/** No event tells of the daemons' reports. */
+/** The polling interval while a node is being fenced. The HA status must be polled, because it has no events. */
 const FENCING_MS = 2_000;
 
 export const useHaStatus = () =>
@@ -111,7 +114,7 @@ export const useHaStatus = () =>
     refetchInterval: ({ state }) => (state.data?.some((row) => row["kvorum-fencing"]) ? FENCING_MS : UNTOLD_MS),
   });
 
-/** Forgotten once nothing shows it: a form begins with what is configured now. */
+/** Returns the HA resources. They leave the cache as soon as no component uses them, so a form starts with current values. */
 export const useHaResources = () =>
   useQuery({
     queryKey: ["ha", "resources"],
@@ -121,14 +124,14 @@ export const useHaResources = () =>
 
 export const useHaRules = () => useLive<HaRule[]>(["ha", "rules"], "/cluster/ha/rules");
 
-/** Has HA manage a guest; what limits HA for it, a sentence each. */
+/** Adds a guest to HA. Returns the server's warnings about what limits HA for this guest. */
 export async function addResource(sid: string, wanted: Parameters): Promise<readonly string[]> {
   const answer = await change<{ warnings: string[] } | null>("POST", "/cluster/ha/resources", { sid, ...wanted });
   return answer?.warnings ?? [];
 }
 
 export const changeResource = (sid: string, wanted: Parameters): Promise<null> => change("PUT", resourcePath(sid), wanted);
-/** Says that a lost node is off. */
+/** Confirms that an unreachable node is powered off, so that HA can start its guests elsewhere. */
 export const confirmOff = (node: string): Promise<null> => change("POST", "/kvorum/cluster/ha/fence-confirm", { node });
 export const removeResource = (sid: string): Promise<null> => change("DELETE", resourcePath(sid));
 

@@ -7,7 +7,7 @@ import { useTasks } from "./live";
 import { nodePath } from "./paths";
 import type { TaskRow } from "./types";
 
-/** Selects the tasks of one guest on all nodes, or all tasks of the nodes. */
+/** Selects the tasks to list: all tasks of `nodes`, or only those of the guest `vmid`. */
 export interface Whose {
   nodes: readonly string[];
   /** Offline nodes, which are not asked. */
@@ -24,7 +24,7 @@ export interface History {
   error: Error | null;
 }
 
-/** Returns the newest `count` tasks without consoles. `failed` returns only failed ones. */
+/** Returns the newest `count` tasks, leaving out console sessions. If `failed` is true, returns only failed tasks. */
 export function useHistory({ nodes, offline = [], vmid }: Whose, count: number, failed: boolean): History {
   const live = useTasks().data ?? [];
   const asked = useQuery({

@@ -1,7 +1,7 @@
 /**
- * Provides the cluster's data to the page, and keeps it up to date. Events from the server (`stream.ts`) change the
- * cached answers. Data that no event contains completely is requested again. Without a stream, the page sends requests
- * every few seconds.
+ * Provides the cluster's data to the page, and keeps it up to date. Events from the server (`stream.ts`) update the cached
+ * answers. If an event only says that something has changed, the page requests that data again. Without an event stream, the page
+ * polls every few seconds.
  */
 
 import {
@@ -31,14 +31,14 @@ import type {
   Version,
 } from "./types";
 
-/** How soon to ask again for methods that this server doesn't have. Joining a cluster may add them. */
+/** The polling interval for an API method that this server doesn't have. The method may appear when the node joins a cluster. */
 const ABSENT_MS = 30_000;
-/** The interval for a node's load average and swap, which no event contains. */
+/** The polling interval for a node's load average and swap usage, which are not part of any event. */
 const NODE_STATUS_MS = 10_000;
-/** The interval for links, clocks and the QDevice, which have no events. */
+/** The polling interval for links, clocks and the QDevice, which have no events. */
 export const UNTOLD_MS = 10_000;
 const REALMS = "realms";
-/** While a guest migrates, its node may be unknown for a moment. Errors are only shown after this time. */
+/** How often a failed request about a guest is retried. During a migration, the guest's node may briefly be unknown. */
 const MOVING_TRIES = 4;
 const MOVING_MS = 700;
 
@@ -63,12 +63,12 @@ function retryFailed(): void {
   void liveData.invalidateQueries({ predicate: (query) => query.state.status === "error" });
 }
 
-/** Forgets the last user's data. The realms stay, because the login needs them and anyone may know them. */
+/** Removes the previous user's data from the cache. The list of realms stays, because it is public and the login needs it. */
 export function forgetAll(): void {
   liveData.removeQueries({ predicate: (query) => query.queryKey[0] !== REALMS });
 }
 
-/** Users without the right to see the cluster get no rows. */
+/** Returns the rows of /cluster/status. The list is empty for users who may not see the cluster. */
 export const useClusterStatus = () =>
   useTold<ClusterStatusRow>("status", "/cluster/status", applyMembership, { forbidden: NOT_SHOWN });
 export const useResources = () => useTold<Resource>("resources", "/cluster/resources", applyResources);
@@ -77,7 +77,7 @@ export const useConfiguredNodes = () =>
   useLive<ConfiguredNode[]>(["votes"], "/cluster/config/nodes", { missing: NO_NODES });
 export const useQuorum = () => useLive<QuorumAnswer | null>(["quorum"], "/kvorum/quorum", { missing: null });
 
-/** Links and clocks have no events, so they are requested while they are visible. */
+/** Returns the state of the links and clocks. They have no events, so they are polled while the page shows them. */
 export const useLinks = () =>
   useQuery({
     queryKey: ["links"],
@@ -93,7 +93,7 @@ export const useGuestStatus = (node: string, vmid: number) =>
 export const useGuestConfig = (node: string, vmid: number) =>
   useGuest<GuestConfig>("config", node, vmid, "config");
 
-/** Returns the digest of a guest's file. Requests it only if the page does not know it. */
+/** Returns the digest of a guest's configuration file. Sends a request only if the cache has no fresh copy. */
 export async function digestOf(node: string, vmid: number): Promise<string | undefined> {
   const config = await liveData.query({
     queryKey: ["config", vmid, node],
@@ -120,8 +120,8 @@ export const useVersion = () =>
   });
 
 /**
- * Returns the answer for a path, and requests it again when it is outdated. `missing` is the result if this server has
- * no such method. `untold` is for data without events: it is requested regularly while it is visible.
+ * Returns the answer to GET `path`, and requests it again when it is outdated. `missing` is returned if this server has no such
+ * method. Set `untold` for data that has no events, so that it is polled while the page shows it.
  */
 export function useLive<T>(
   key: readonly unknown[],
@@ -148,7 +148,7 @@ export function useLive<T>(
 
 type Apply<Row> = (rows: Row[], changes: readonly Change[]) => Row[];
 
-/** Returns a list that events keep up to date. Events that arrive during a request also apply to its answer. */
+/** Returns a list that is kept up to date by events. Events that arrive during the request are applied to its answer, too. */
 function useTold<Row>(key: string, path: string, apply: Apply<Row>, instead?: { forbidden: Row[] }): Live<Row[]> {
   const poll = useFeed(pollMs);
   return useQuery({
@@ -170,7 +170,7 @@ function useTold<Row>(key: string, path: string, apply: Apply<Row>, instead?: { 
   });
 }
 
-/** The events since the start of each request that has no answer yet. */
+/** One list for each request in flight. It collects the events that arrive until the request is answered. */
 const underway = new Set<Change[]>();
 
 function hear(events: ServerEvent[]): void {
@@ -185,7 +185,7 @@ function hear(events: ServerEvent[]): void {
   for (const change of changes) if (change.name === "resource") refreshNodeStatus(change.data.id);
 }
 
-/** Returns the last answer of a guest's node about the guest, if there is one. */
+/** Returns the status that a guest's own node last reported for it, if the cache has one. */
 function toldStatus(vmid: number): GuestStatus["status"] | undefined {
   const answers = liveData.getQueriesData<GuestStatus>({ queryKey: ["guest", vmid] });
   return answers.find(([, status]) => status !== undefined)?.[1]?.status;
@@ -204,8 +204,8 @@ function refreshNodeStatus(id: string): void {
 }
 
 /**
- * Returns the answer of a guest's node. While the guest migrates, the last answer is kept. After a refusal, the page
- * first looks for the guest's new node before it shows an error.
+ * Requests data about a guest from its node. While the guest migrates, the previous answer stays visible. If a request fails, the
+ * guest may have moved, so the page looks up its node and retries before it shows an error.
  */
 export function useGuest<T>(what: string, node: string, vmid: number, path: string, ask = call<T>): Live<T> {
   const poll = useFeed(pollMs);
@@ -225,5 +225,5 @@ export function useGuest<T>(what: string, node: string, vmid: number, path: stri
 const NO_NODES: ConfiguredNode[] = [];
 const NOT_SHOWN: ClusterStatusRow[] = [];
 
-/** Status codes that mean "this server has no such method", also on a node without a cluster. */
+/** Status codes that mean "this method is not available", for example because the node is not in a cluster. */
 const NOT_THERE = new Set([403, 404, 424, 501]);

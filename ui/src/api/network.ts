@@ -1,4 +1,4 @@
-/** The requests for a node's network: the present configuration, pending changes, and how to apply them. */
+/** The requests that read a node's network configuration, change it, and apply the pending changes. */
 
 import { call, readWhole, type Body, type Parameters } from "./client";
 import { useQuery } from "@tanstack/react-query";
@@ -40,7 +40,7 @@ export interface NetworkAnswer extends Body {
 
 const pathOf = (node: string) => `${nodePath(node)}/network`;
 
-/** The interval for requests, because a node's network has no events. Each change on this page also causes one. */
+/** Returns a node's interfaces. They have no events, so they are polled, and reloaded after each change on this page. */
 export const useInterfaces = (node: string): Live<NetworkAnswer> =>
   useQuery({
     queryKey: ["interfaces", node],
@@ -65,19 +65,19 @@ export async function revertNetwork(node: string): Promise<void> {
   await change("DELETE", pathOf(node));
 }
 
-/** Applies the pending changes. Returns the task's UPID. Without `confirmNetwork`, the old configuration returns. */
+/** Applies the pending changes, and returns the task's UPID. The node reverts them unless `confirmNetwork` follows. */
 export async function applyNetwork(node: string): Promise<string> {
   return call<string>("PUT", pathOf(node));
 }
 
 const CONFIRM_EACH_MS = 2_000;
-/** Longer than a node waits before it restores and loads the old configuration. */
+/** How long `confirmNetwork` keeps trying. It is longer than the node needs to time out and restore its old configuration. */
 const GIVE_UP_MS = 200_000;
 
 /**
- * Confirms to the node that this page can reach it, until the task has ended. Returns the task's result.
+ * Repeatedly tells the node that this page can still reach it, until the task has ended. Returns the task's exit status.
  *
- * The node may not answer for a while, which is no error here.
+ * Failed requests are ignored, because the node may be unreachable for a while. Throws after `GIVE_UP_MS`.
  */
 export async function confirmNetwork(node: string, upid: string): Promise<string> {
   const until = Date.now() + GIVE_UP_MS;
@@ -90,7 +90,7 @@ export async function confirmNetwork(node: string, upid: string): Promise<string
       }
       await call<null>("POST", `/kvorum${pathOf(node)}/confirm`);
     } catch {
-      // The node can't be reached now, or has already kept the configuration.
+      // The node is unreachable at the moment, or has already made the new configuration permanent.
     }
     await new Promise((resolve) => setTimeout(resolve, CONFIRM_EACH_MS));
   }

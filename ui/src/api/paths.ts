@@ -15,7 +15,7 @@ export function nodePath(node: string): string {
   return `/nodes/${encodeURIComponent(node)}`;
 }
 
-/** Returns the path of a user in the access methods. `area` is "tfa" or "users". */
+/** Returns the path of a user below /access. `area` is "tfa" or "users". */
 export function userPath(area: "tfa" | "users", user: string): string {
   return `/access/${area}/${encodeURIComponent(user)}`;
 }

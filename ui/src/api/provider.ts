@@ -1,4 +1,4 @@
-/** Logins at an OpenID Connect provider. The browser goes there, and returns with a code in its address. */
+/** Logs in through an OpenID Connect provider. The browser visits the provider, and comes back with a code in the URL. */
 
 import { words } from "../i18n/current";
 import { call } from "./client";
@@ -12,7 +12,7 @@ export interface ProviderAnswer {
   state: string;
 }
 
-/** Leaves the page for the provider of a realm. Throws ApiError with the server's sentence. */
+/** Sends the browser to the realm's provider. Throws ApiError with the server's message. */
 export async function goToProvider(realm: string): Promise<void> {
   const url = await call<string>("POST", "/access/openid/auth-url", { realm, "redirect-url": here() });
   sessionStorage.setItem(STATE, new URL(url).searchParams.get("state") ?? "");
@@ -22,8 +22,9 @@ export async function goToProvider(realm: string): Promise<void> {
 let ending: Promise<Challenge | undefined> | undefined;
 
 /**
- * Completes the login when the browser returns from the provider. Returns undefined if it doesn't. The login must have
- * begun in this tab. Otherwise, a link could log the user in as somebody else.
+ * Completes the login if the browser has just come back from the provider. On any other page load, returns undefined.
+ *
+ * Only a login that began in this tab is accepted. Without that check, a link could log the user in as somebody else.
  */
 export function comeBack(): Promise<Challenge | undefined> | undefined {
   if (ending) return ending;
@@ -35,7 +36,10 @@ export function comeBack(): Promise<Challenge | undefined> | undefined {
   return ending;
 }
 
-/** Reads the provider's answer in the query of an address. `begun` is the state of this tab's login. */
+/**
+ * Parses the provider's answer from a URL's query string. `begun` is the `state` that this tab saved when it began the login.
+ * Returns undefined if the query has a different `state`, or none.
+ */
 export function answerIn(query: string, begun: string | null): ProviderAnswer | { refusal: string } | undefined {
   const found = new URLSearchParams(query);
   const state = found.get("state");

@@ -5,8 +5,10 @@ import { BEGINNING, readPiece, type ServerEvent } from "./sse";
 export type OnPiece = (events: ServerEvent[], id: string) => void;
 
 /**
- * Reads a stream of events to its end. `onPiece` is called for everything that arrives. Returns the HTTP status if
- * the stream never began (0 without an answer), and undefined if it has ended. Never throws.
+ * Reads a stream of events to its end, and calls `onPiece` for each chunk that arrives. Never throws.
+ *
+ * Returns undefined if the stream opened and later ended. If it could not be opened, returns the HTTP status, or 0 if there was
+ * no answer.
  */
 export async function readStream(
   path: string,

@@ -6,7 +6,7 @@ import { refreshAll } from "./live";
 import type { Flag } from "./types";
 
 const JOBS = "/cluster/jobs/realm-sync";
-/** The interval for requests, because there are no events for a job's runs. */
+/** The polling interval for sync jobs, whose runs have no events. */
 const RUNS_MS = 10_000;
 
 /** A row of GET /cluster/jobs/realm-sync. Times are Unix seconds. */
@@ -31,7 +31,7 @@ export const switchSyncJob = ({ id, realm, schedule, enabled }: SyncJob): Promis
   change("PUT", id, { realm, schedule, enabled: enabled ? 0 : 1 });
 export const removeSyncJob = (id: string): Promise<void> => change("DELETE", id, {});
 
-/** Runs a job's sync now, or only reports what it would change. Returns the task. */
+/** Runs a sync job now, and returns the task's UPID. With `dry`, the task only reports what it would change. */
 export function syncNow(job: SyncJob, dry: boolean): Promise<string> {
   const { scope, "remove-vanished": removed, "enable-new": enable } = job;
   return call<string>("POST", `/access/domains/${encodeURIComponent(job.realm)}/sync`, {

@@ -1,19 +1,19 @@
-/** The last events of a stream, for windows that open later or have missed some. Pure. */
+/** Keeps a stream's most recent events, for browser windows that open later or have missed some. Pure. */
 
 import type { ServerEvent } from "./sse";
 
 const MOST = 500;
 
 export class Replay {
-  /** The events, each with the id after it. An id without an event also marks a place to continue from. */
+  /** The events with their ids. An entry may have only an id, so that a window can resume from that id, too. */
   private told: { id: string; event?: ServerEvent }[];
 
-  /** `id` is the place at which the stream continues. */
+  /** `id` is the event id from which the stream is resumed. */
   constructor(id: string) {
     this.told = [{ id }];
   }
 
-  /** The id after the last event. */
+  /** The most recent event id. */
   get id(): string {
     return this.told.at(-1)?.id ?? "";
   }
@@ -25,8 +25,8 @@ export class Replay {
   }
 
   /**
-   * Returns the events after `id`. Some may be repeated. As from the server, a listener without an id gets `hello`,
-   * and one with an unknown id gets `reset`.
+   * Returns the events after `id`. The caller may already have seen some of them. Like the server, this answers an empty id with
+   * `hello`, and an unknown id with `reset`.
    */
   since(id: string): ServerEvent[] {
     if (id === "") return [{ name: "hello", data: "{}", id: this.id }];

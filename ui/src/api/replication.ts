@@ -5,10 +5,10 @@ import { call, type Parameters } from "./client";
 import { refreshAll } from "./live";
 import type { Flag } from "./types";
 
-/** The interval for requests. Jobs may run every few seconds, and have no events. */
+/** The polling interval. Replication jobs have no events, and may run every few seconds. */
 const STATUS_MS = 3_000;
 
-/** A row of GET /nodes/{node}/replication. Times are Unix seconds; 0: never. */
+/** A row of GET /nodes/{node}/replication. Times are Unix seconds, and 0 means never. */
 export interface ReplicationRow {
   id: string;
   target: string;
@@ -28,7 +28,7 @@ export interface ReplicationRow {
   /** When the last boot test of the replica ended. */
   boot_tested?: number;
   boot_ok?: Flag | boolean;
-  /** What the test observed. */
+  /** What the boot test observed. */
   boot_text?: string;
   remove_job?: string;
 }
@@ -38,7 +38,7 @@ export interface PointRow {
   point: string;
   /** In Unix seconds. */
   time: number;
-  /** The approximate number of bytes that its removal would free. */
+  /** Roughly how many bytes deleting this restore point would free. */
   size: number;
 }
 
@@ -49,11 +49,11 @@ export const usePoints = (id: string) =>
     refetchInterval: STATUS_MS,
   });
 
-/** Returns the disks of a guest that is off to a restore point. Returns the task's UPID. */
+/** Rolls a stopped guest's disks back to a restore point. Returns the task's UPID. */
 export const rollBackTo = (node: string, id: string, point: string): Promise<string> =>
   call<string>("POST", `/kvorum/nodes/${encodeURIComponent(node)}/replication/${encodeURIComponent(id)}/rollback`, { point });
 
-/** Starts a new VM from a restore point, on the node that keeps it. Returns the task's UPID. */
+/** Creates and starts a new VM from a restore point, on the node that stores the point. Returns the task's UPID. */
 export const clonePoint = (target: string, id: string, point: string, newid: string): Promise<string> =>
   call<string>("POST", `/kvorum/nodes/${encodeURIComponent(target)}/replicas/${encodeURIComponent(id)}/clone`, { point, newid, start: 1 });
 

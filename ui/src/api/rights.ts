@@ -6,12 +6,12 @@ import type { Flag } from "./types";
 /** The privileges by path. 1 means that the privilege also holds for everything below the path. */
 export type Granted = Readonly<Record<string, Readonly<Record<string, Flag>>>>;
 
-/** Whether one of the privileges is granted on a path. */
+/** A function that returns whether the user has at least one of the privileges on a path. */
 export type May = (path: string, ...privileges: string[]) => boolean;
 
 /**
- * Returns the check for a path in the answer. A path that is missing there inherits from the nearest one above it.
- * Without an answer, everything is allowed, and the server decides.
+ * Returns a function that checks privileges against `granted`. A path that is not listed inherits from its nearest parent with
+ * inheritable privileges. If `granted` is unknown, the function allows everything and leaves the check to the server.
  */
 export function rightsIn(granted: Granted | null | undefined): May {
   if (!granted) return () => true;
@@ -26,13 +26,13 @@ export function rightsIn(granted: Granted | null | undefined): May {
   };
 }
 
-/** Whether a privilege is granted anywhere at or below a path. */
+/** Returns whether a privilege is granted on a path or anywhere below it. */
 export function somewhere(granted: Granted | null | undefined, path: string, privilege: string): boolean {
   if (!granted || rightsIn(granted)(path, privilege)) return true;
   return Object.entries(granted).some(([at, held]) => at.startsWith(`${path}/`) && privilege in held);
 }
 
-/** Returns the user's rights as the server lists them, or null if it doesn't. */
+/** Returns the user's privileges, or null if the server does not provide them. */
 export const useGranted = () => useLive<Granted | null>(["rights"], "/access/permissions", { missing: null });
 
 export function useRights(): May {

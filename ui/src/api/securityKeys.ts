@@ -1,4 +1,4 @@
-/** Registers and uses security keys and passkeys through the browser (WebAuthn), with the server's options as JSON. */
+/** Registers and uses security keys and passkeys through the browser's WebAuthn API. The server sends the options as JSON. */
 
 import { words } from "../i18n/current";
 
@@ -10,21 +10,21 @@ export interface KeyOptions {
   publicKey: PublicKeyCredentialRequestOptionsJSON;
 }
 
-/** Registers a key. Returns its answer for the server. */
+/** Registers a key. Returns the new credential as JSON, for the server. */
 export async function createKey({ publicKey }: NewKeyOptions): Promise<string> {
   return answer(() =>
     navigator.credentials.create({ publicKey: PublicKeyCredential.parseCreationOptionsFromJSON(publicKey) }),
   );
 }
 
-/** Signs a login with a registered key. Returns its answer for the server. */
+/** Signs a login challenge with a registered key. Returns the signed response as JSON, for the server. */
 export async function askKey({ publicKey }: KeyOptions): Promise<string> {
   return answer(() =>
     navigator.credentials.get({ publicKey: PublicKeyCredential.parseRequestOptionsFromJSON(publicKey) }),
   );
 }
 
-/** Throws an error with a sentence for the user. */
+/** Runs a WebAuthn call and returns its result as JSON. If it fails, throws an error with a message for the user. */
 async function answer(ask: () => Promise<Credential | null>): Promise<string> {
   const t = words().keyErrors;
   if (typeof PublicKeyCredential === "undefined" || !("parseCreationOptionsFromJSON" in PublicKeyCredential)) {

@@ -1,6 +1,6 @@
 /**
- * Keeps the user logged in. The ticket is in a cookie, and the CSRF token only in memory. A ticket is valid for two
- * hours. The page exchanges it for a new pair when it loads, every 15 minutes, and when a sleeping tab wakes up.
+ * Keeps the user logged in. The ticket is in a cookie, and the CSRF token is only in memory. A ticket is valid for two hours. The
+ * page renews the ticket and the token when it loads, every 15 minutes, and when a sleeping tab wakes up.
  */
 
 import { useSyncExternalStore } from "react";
@@ -22,15 +22,15 @@ export type Session =
 
 const COOKIE = "PVEAuthCookie";
 const RENEW_MS = 15 * 60 * 1000;
-/** How soon to renew the ticket again after a refusal, while the node's keys change. */
+/** The pause before a refused renewal is retried, while the node's signing keys are changing. */
 const AGAIN_MS = 1000;
-/** How long a join or leave may take before a refusal counts. */
+/** How long a refused ticket is tolerated after the node begins to join or leave a cluster. */
 const PATIENCE_MS = 180_000;
 
 let session: Session = { state: "checking" };
 let renewedAt = 0;
 let patientUntil = 0;
-/** The number of sessions that have ended. A renewal that began before the last end starts no new session. */
+/** Counts the logouts. A renewal drops its answer if this number has changed, so that it can't undo a logout. */
 let ended = 0;
 let again: ReturnType<typeof setTimeout> | undefined;
 const listeners = new Set<() => void>();
@@ -40,7 +40,7 @@ export function useSession(): Session {
   return useSyncExternalStore(subscribe, () => session);
 }
 
-/** What the server requires in addition to the password. */
+/** The second factors that the server accepts after a correct password. */
 export interface Challenge {
   user: string;
   ticket: string;
@@ -53,7 +53,7 @@ export interface Challenge {
 
 export type Proof = "webauthn" | "totp" | "recovery";
 
-/** The possible answers to a challenge, the easiest first. */
+/** Returns the second factors that the user can use, the most convenient one first. */
 export function proofsFor(challenge: Challenge): Proof[] {
   const ways: Proof[] = [];
   if (challenge.webauthn) ways.push("webauthn");
@@ -62,26 +62,26 @@ export function proofsFor(challenge: Challenge): Proof[] {
   return ways;
 }
 
-/** Logs in, or returns the challenge for the second factor. Throws ApiError with the server's sentence. */
+/** Logs in, or returns the challenge for the second factor. Throws ApiError with the server's message. */
 export async function logIn({ username, realm, password }: Credentials): Promise<Challenge | undefined> {
   const user = accountIn(username, realm);
   return enter(await call<Ticket>("POST", "/access/ticket", { username: user, password }));
 }
 
-/** Takes the answer to a login. Returns the challenge if a second factor is needed. */
+/** Starts the session from the server's answer to a login. If a second factor is needed, returns its challenge instead. */
 export function enter(answer: Ticket): Challenge | undefined {
   if (answer.NeedTFA) return challengeIn(answer.username, answer.ticket);
   begin(answer);
   return undefined;
 }
 
-/** Returns the account for a typed name. Spaces around it are ignored, and `name@realm` names the realm. */
+/** Returns `name@realm` for a typed user name, without surrounding spaces. A realm in the typed name overrides `realm`. */
 export function accountIn(typed: string, realm: string): string {
   const name = typed.trim();
   return /^[^@]+@[^@.]+$/.test(name) ? name : `${name}@${realm}`;
 }
 
-/** Logs in with the second factor. Throws ApiError with the server's sentence. */
+/** Logs in with the second factor. Throws ApiError with the server's message. */
 export async function answerChallenge(challenge: Challenge, proof: Proof, value: string): Promise<void> {
   begin(
     await call<Ticket>("POST", "/access/ticket", {
@@ -92,7 +92,10 @@ export async function answerChallenge(challenge: Challenge, proof: Proof, value:
   );
 }
 
-/** Reads the allowed factors from a challenge `PVE:!tfa!{"totp":true,…}:TIME::SIGNATURE` (percent-encoded). If it can't be read, allows both. */
+/**
+ * Reads the allowed second factors from a challenge ticket, `PVE:!tfa!{"totp":true,…}:TIME::SIGNATURE`, whose JSON is
+ * percent-encoded. If the ticket can't be parsed, one-time passwords and recovery keys are offered.
+ */
 export function challengeIn(user: string, ticket: string): Challenge {
   const asked = /^PVE:!tfa!([^:]*)/.exec(ticket)?.[1] ?? "";
   try {
@@ -104,13 +107,13 @@ export function challengeIn(user: string, ticket: string): Challenge {
   }
 }
 
-/** Ends the session in all windows. The login shows the `reason`. */
+/** Ends the session in all windows. The login form shows `reason`. */
 export function logOut(reason?: string): void {
   otherWindows?.postMessage({ kind: "out", reason });
   end(reason);
 }
 
-/** Informs the other windows. They share the cookie, so a login or logout applies to all of them. */
+/** A message to the browser's other windows. They share the cookie, so a login or logout applies to all of them. */
 type Word = { kind: "in"; answer: Ticket } | { kind: "out"; reason?: string } | { kind: "patient"; until: number };
 
 const otherWindows = typeof BroadcastChannel === "undefined" ? undefined : new BroadcastChannel("kvorum session");
@@ -134,15 +137,17 @@ function end(reason?: string): void {
 }
 
 /**
- * Call this before the node joins or leaves a cluster, because its keys then change. For a while, a refusal does not
- * end the session. The page sends the ticket again until the node accepts it.
+ * Keeps the session alive while the node joins or leaves a cluster. Call this before sending that request.
+ *
+ * The node's signing keys change, so it may refuse the ticket for a while. For `PATIENCE_MS`, a refusal does not log the user
+ * out. Instead, the page resends the ticket until the node accepts it.
  */
 export function expectNewKeys(): void {
   patientUntil = Date.now() + PATIENCE_MS;
   otherWindows?.postMessage({ kind: "patient", until: patientUntil });
 }
 
-/** Continues the session of the cookie, if there is one, and renews it from then on. Call this once. */
+/** Resumes the session from the cookie, if there is one, and starts the periodic renewal. Call this once. */
 export async function resumeSession(): Promise<void> {
   whenUnauthorized((reason) => {
     if (session.state !== "in") return;
@@ -158,8 +163,10 @@ export async function resumeSession(): Promise<void> {
 }
 
 /**
- * Exchanges the ticket for a new one, and ends the session if it is refused. One window does this for all, because
- * each refusal counts as a failed login, and delays the next one.
+ * Exchanges the ticket for a new one, and ends the session if the server refuses.
+ *
+ * Only one window sends the request, and it shares the result with the others. Each refusal counts as a failed login and delays
+ * the next login, so the windows must not all try.
  */
 export async function renewSession(): Promise<void> {
   const [asked, before] = [Date.now(), ended];
@@ -167,7 +174,7 @@ export async function renewSession(): Promise<void> {
   await inTurn(async () => (renewed() ? undefined : renew()));
 }
 
-/** How long a window waits for its turn. */
+/** How long a window waits for another window's renewal before it renews the ticket itself. */
 const TURN_MS = 5_000;
 
 async function inTurn(act: () => Promise<void>): Promise<void> {
@@ -192,7 +199,7 @@ async function renew(): Promise<void> {
     if (answer.NeedTFA) logOut(words().errors.expired);
     else begin(answer);
   } catch (error) {
-    // No answer says nothing about the ticket, so the session continues and tries again.
+    // If the server did not answer, the ticket may still be valid. The session then continues until the next renewal.
     const refused = error instanceof ApiError && error.status === 401;
     if (session.state === "in" && Date.now() < patientUntil) tryAgain();
     else if (refused) logOut(session.state === "in" ? words().errors.expired : undefined);
@@ -209,7 +216,7 @@ function tryAgain(): void {
 
 function accept(answer: Ticket): void {
   if (session.state === "in" && session.user !== answer.username) {
-    location.reload(); // Another user has logged in in another window, and this page still shows the former user's data.
+    location.reload(); // A different user has logged in from another window, and this page still shows the previous user's data.
     return;
   }
   document.cookie = `${COOKIE}=${encodeURIComponent(answer.ticket)}; path=/; SameSite=Strict; Secure`;
@@ -232,7 +239,7 @@ export function ticketInCookie(cookies: string): string | undefined {
   return undefined;
 }
 
-/** Returns the user whose ticket all windows send; "" without a ticket. */
+/** Returns the user named in the cookie's ticket, which all windows share. Returns "" if there is no ticket. */
 export function userInCookie(): string {
   return userOf(ticketInCookie(document.cookie) ?? "");
 }

@@ -1,9 +1,11 @@
 /**
- * Shares each stream of events among all windows of the browser, because it has only six connections for a host.
+ * Shares each event stream among all windows of the browser, because a browser opens at most six connections to a host.
  *
- * The window that holds the stream's lock reads it, and sends the events to the others over a channel. When that window
- * closes, hangs or is hidden, the next one gets the lock and continues after its last event. A SharedWorker can't do this:
- * if the user has accepted the node's own certificate, browsers refuse the worker's requests.
+ * The window that holds the stream's Web Lock reads the stream, and forwards the events over a BroadcastChannel. If that window
+ * closes, hangs or is hidden, another window takes the lock and resumes after the last event that it received.
+ *
+ * A SharedWorker can't do this job. If the user has accepted the node's untrusted certificate as an exception, browsers still
+ * block a worker's requests.
  */
 
 import { readStream, type OnPiece } from "./readStream";
@@ -11,11 +13,11 @@ import { Replay } from "./replay";
 import { userInCookie } from "./session";
 import type { ServerEvent } from "./sse";
 
-/** How long the reading window may take to answer. Then another window reads. */
+/** How long a window waits for an answer from the reading window before it takes over the stream. */
 export const ANSWER_MS = 4_000;
-/** The number of logs that are streamed at once. With the page's own stream, this leaves three connections for requests. */
+/** The locks that limit the browser to two streamed task logs. With the main stream, this leaves three connections free. */
 const LOGS = ["kvorum log 1", "kvorum log 2"];
-/** The status of a stream that can't be opened now. */
+/** The status that `readLog` returns when too many task logs are being streamed. */
 export const BUSY = 503;
 
 type Word =
@@ -23,7 +25,7 @@ type Word =
   | { kind: "ask"; window: string; id: string }
   /** The reading window has not received anything yet. */
   | { kind: "wait" }
-  /** `to` is set if the message is only for one window, which has missed something. */
+  /** Events from the reading window. `to` is set if they are meant for one window that has to catch up. */
   | { kind: "told"; reader: string; to?: string; events: ServerEvent[]; id: string }
   | { kind: "over"; status: number | undefined };
 
@@ -45,7 +47,7 @@ export function readShared(
     const ending = new AbortController();
     const say = (word: Word) => ending.signal.aborted || channel.postMessage(word);
     let id = lastId;
-    /** The window whose events this one gets, without a gap so far. */
+    /** The reading window that this window follows. No event from it has been missed so far. */
     let reader: string | undefined;
     let asked: string | undefined;
 
@@ -91,7 +93,7 @@ export function readShared(
       finish(status);
     };
     const queue = (options: LockOptions) => {
-      // The lock is refused if this window has closed, or if another one has taken the lock.
+      // The request fails if this window has stopped listening, or if another window has stolen the lock.
       navigator.locks.request(name, options, lead).catch(() => finish());
     };
 
@@ -103,7 +105,7 @@ export function readShared(
   });
 }
 
-/** Reads a task's log if another stream is allowed. Otherwise, the status is `BUSY`. */
+/** Streams a task's log. Returns `BUSY` if the browser is already streaming as many logs as it may. */
 export const readLog: Read = async (path, lastId, signal, onPiece) => {
   if (!("locks" in navigator)) return readStream(path, lastId, signal, onPiece);
   for (const name of LOGS) {

@@ -15,7 +15,7 @@ export interface Reading {
 
 export const BEGINNING: Reading = { rest: "", id: "" };
 
-/** Adds a piece, and returns the events that are now complete. A block without data only sets the id. */
+/** Parses the next chunk of the stream, and returns the events that it completes. A block without data only sets the id. */
 export function readPiece(reading: Reading, piece: string): { reading: Reading; events: ServerEvent[] } {
   const blocks = (reading.rest + piece.replaceAll("\r", "")).split("\n\n");
   const rest = blocks.pop() ?? "";

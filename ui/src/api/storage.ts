@@ -1,4 +1,4 @@
-/** The requests of a storage's view: its content, and downloads. `uploads.ts` has uploads. */
+/** The requests that list a storage's content, delete volumes, and download files. Uploads are in `uploads.ts`. */
 
 import { call, type Parameters } from "./client";
 import type { VolumeRow } from "./guest";
@@ -21,7 +21,7 @@ export async function lookAt(node: string, url: string, verify: boolean): Promis
   return call("GET", `${nodePath(node)}/query-url-metadata`, { url, "verify-certificates": verify ? undefined : 0 });
 }
 
-/** Lets a node download a file. Returns the UPID of the task. */
+/** Makes a node download a file. Returns the UPID of the task. */
 export async function download(node: string, storage: string, wanted: Parameters): Promise<string> {
   return changed("POST", `${storagePath(node, storage)}/download-url`, wanted);
 }

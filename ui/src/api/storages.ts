@@ -1,4 +1,4 @@
-/** The requests for the cluster's storages (storage.cfg), and for what file servers offer. */
+/** The requests that manage the cluster's storages (storage.cfg), and that list a file server's exports or shares. */
 
 import { useQuery } from "@tanstack/react-query";
 import { call, type Parameters } from "./client";
@@ -38,7 +38,7 @@ export async function exportsOf(node: string, server: string): Promise<string[]>
   return rows.map(({ path }) => path);
 }
 
-/** Returns the shares of an SMB server that a user can see. Without a user, returns those for guests. */
+/** Returns the shares of an SMB server that a user can see. Without a user, it logs in with SMB guest access. */
 export async function sharesOf(node: string, server: string, user: Parameters): Promise<string[]> {
   const rows = await call<{ share: string }[]>("GET", `${nodePath(node)}/scan/cifs`, { server, ...user });
   return rows.map(({ share }) => share);

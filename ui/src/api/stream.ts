@@ -1,4 +1,4 @@
-/** Reads the browser's stream of events, as `feed.ts` decides, and passes the events on. */
+/** Reads the server's event stream and passes the events on. `feed.ts` decides when to open and close the stream. */
 
 import { useSyncExternalStore } from "react";
 import { NO_FEED, step, type Effect, type Feed, type Happening } from "./feed";
@@ -16,20 +16,20 @@ let open: AbortController | undefined;
 const listeners = new Set<() => void>();
 
 export interface Hearer {
-  /** Gets the events in their order. */
+  /** Called with new events, in order. */
   events: (events: ServerEvent[]) => void;
   /** Called when events may have been missed. */
   refetch: () => void;
-  /** Called when there is a stream again, to repeat failed requests. */
+  /** Called when the stream works again, so that failed requests can be repeated. */
   retry: () => void;
 }
 
-/** Returns a property of the present feed. A component is rendered again when it changes. */
+/** Returns the value that `ask` derives from the stream's state. The component is rendered again when the value changes. */
 export function useFeed<T extends string | number | boolean>(ask: (feed: Feed) => T): T {
   return useSyncExternalStore(subscribe, () => ask(feed));
 }
 
-/** Returns the present feed. */
+/** Returns the stream's current state. */
 export function currentFeed(): Feed {
   return feed;
 }
@@ -39,7 +39,7 @@ function subscribe(listener: () => void): () => void {
   return () => listeners.delete(listener);
 }
 
-/** Reads the stream until the returned function is called. Only one may run at a time. */
+/** Reads the stream until the returned function is called. Only one listener may be active at a time. */
 export function listen(hearer: Hearer): () => void {
   let gathered: ServerEvent[] = [];
   let flushing: ReturnType<typeof setTimeout> | undefined;

@@ -1,11 +1,11 @@
-/** A task's log, progress and result, from its stream of events or from requests. Pure. */
+/** Collects a task's log, progress and result from its event stream or from polled answers. Pure. */
 
 import type { ServerEvent } from "./sse";
 import type { LogLine, TaskStatus } from "./types";
 
 export interface TaskNews {
   lines: LogLine[];
-  /** The progress from 0 to 1 and the present step, while the task reports them. */
+  /** The progress from 0 to 1. This and `doing`, the current step, are only set while the task reports them. */
   progress: number | undefined;
   doing: string | undefined;
   /** The exit status; undefined while the task is running. */
@@ -14,19 +14,19 @@ export interface TaskNews {
 
 export const NO_NEWS: TaskNews = { lines: [], progress: undefined, doing: undefined, exit: undefined };
 
-/** Returns the news with new lines. Ignores lines that it already has. */
+/** Returns `news` with the log lines appended. Lines that it already contains are skipped. */
 export function withLines(news: TaskNews, lines: LogLine[]): TaskNews {
   const fresh = lines.filter((line) => line.n > news.lines.length);
   return fresh.length === 0 ? news : { ...news, lines: [...news.lines, ...fresh] };
 }
 
-/** Returns the news with a task's status. */
+/** Returns `news` updated from the task's status. */
 export function withStatus(news: TaskNews, status: TaskStatus): TaskNews {
   if (status.status === "stopped") return ended(news, status.exitstatus);
   return { ...news, progress: status.progress ?? news.progress, doing: status.doing ?? news.doing };
 }
 
-/** Returns the news after the events `log`, `progress` and `end` of the task's stream. */
+/** Returns `news` updated from the events `log`, `progress` and `end` of the task's stream. */
 export function withEvents(news: TaskNews, events: readonly ServerEvent[]): TaskNews {
   const lines: LogLine[] = [];
   let now = news;

@@ -1,4 +1,4 @@
-/** Follows one task. While the task is running and visible, it reads a stream of events. Otherwise it sends requests. */
+/** Follows the log and progress of a task. It uses an event stream while the task runs, and falls back to polling. */
 
 import { useEffect, useState } from "react";
 import { call } from "./client";
@@ -13,15 +13,15 @@ import type { LogLine, TaskStatus } from "./types";
 const LINES_A_CALL = 500;
 const FIRST_PAUSE_MS = 500;
 const LONGEST_PAUSE_MS = 10_000;
-/** The interval for requests while other logs use the streams, in ms. */
+/** The polling interval while other task logs occupy all available streams, in ms. */
 const BUSY_PAUSE_MS = 2_000;
 
 export interface Followed extends TaskNews {
-  /** Why there is no news at the moment. */
+  /** The error of the last request, if it failed. */
   error: Error | undefined;
 }
 
-/** Returns the news of a task from its first line on. Starts again for another task. */
+/** Returns a task's whole log, progress and result, and keeps them up to date. Starts over when `upid` changes. */
 export function useTaskNews(node: string, upid: string): Followed {
   const [followed, setFollowed] = useState<Followed>({ ...NO_NEWS, error: undefined });
   useEffect(() => {
@@ -36,7 +36,7 @@ export function useTaskNews(node: string, upid: string): Followed {
 
 type Tell = (news: TaskNews, error?: Error) => void;
 
-/** Reports news until the task has ended or the component is closed. Gaps in the stream are filled by requests. */
+/** Calls `tell` with each update until the task ends or `signal` aborts. Lines that the stream missed are fetched separately. */
 async function follow(node: string, upid: string, signal: AbortSignal, tell: Tell): Promise<void> {
   let news = NO_NEWS;
   let pause = FIRST_PAUSE_MS;

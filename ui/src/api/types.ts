@@ -15,7 +15,7 @@ export interface Ticket {
   CSRFPreventionToken: string;
   username: string;
   clustername?: string;
-  /** Whether the ticket is only a challenge, so a second factor is needed. */
+  /** Set if a second factor is needed. The ticket is then only a challenge. */
   NeedTFA?: Flag;
 }
 
@@ -55,7 +55,7 @@ export type ClusterStatusRow =
       local?: Flag;
     };
 
-/** A row of GET /cluster/config/nodes. Numbers may be texts. */
+/** A row of GET /cluster/config/nodes. Numbers may arrive as strings. */
 export interface ConfiguredNode {
   node: string;
   name?: string;
@@ -72,32 +72,35 @@ export interface QuorumAnswer {
   needed?: number;
   /** The voters (nodes and the QDevice) that are missing. */
   missing?: string[];
-  /** Whether the configuration can be changed on this node, and why not. */
+  /** Whether the configuration can be changed on this node. If not, `reason` says why. */
   writable?: Flag | boolean;
   reason?: string;
-  /** The voters whose failure alone ends quorum, and the smallest sets whose failure at once does. */
+  /**
+   * `fatal` lists each voter whose failure alone ends quorum. `losses` lists the smallest sets of voters that end quorum by
+   * failing together.
+   */
   fatal?: string[];
   losses?: LossChoice[][];
-  /** Common misunderstandings of the cluster's votes. */
+  /** Warnings about common mistakes in the setup of the cluster's votes. */
   cautions?: Caution[];
-  /** Refused edits of corosync.conf: the node, and the reason. */
+  /** The refused edits of corosync.conf. Each key is a node, and its value is the reason. */
   refused?: Record<string, string>;
 }
 
-/** Any `count` of these voters. */
+/** Stands for any `count` of the voters in `of`. */
 export interface LossChoice {
   count: number;
   of: string[];
 }
 
-/** `kind` identifies the caution, and `sentence` explains it in English. */
+/** A warning about the cluster's setup. `kind` identifies it, and `sentence` explains it in English. */
 export interface Caution {
   kind: string;
   sentence: string;
   node?: string;
 }
 
-/** The answer of GET /kvorum/links: each link as its nodes see it, and how far each clock is ahead of another. */
+/** The answer of GET /kvorum/links: the state of each link between two nodes, and the differences between their clocks. */
 export interface LinksAnswer {
   links: {
     node: string;
@@ -107,7 +110,7 @@ export interface LinksAnswer {
     to_address: string;
     connected: Flag | boolean;
     latency_us: number;
-    /** Null until there are enough pings. */
+    /** Null until enough pings have been sent to measure the loss. */
     loss_percent: number | null;
     downs: number;
   }[];
@@ -117,7 +120,7 @@ export interface LinksAnswer {
   silent: string[];
 }
 
-/** The answer of GET /kvorum/cluster/votes: the quorum as it would be, and the reasons against the change. */
+/** The answer of GET /kvorum/cluster/votes: the quorum after a proposed change, and any reasons to refuse the change. */
 export interface VotesForecast extends QuorumAnswer {
   refusals: string[];
 }
@@ -185,7 +188,7 @@ export interface Resource {
   lock?: string;
   template?: Flag;
   hastate?: string;
-  /** Only for a storage: its name, its kind, its types of content, and whether all its nodes see the same data. */
+  /** Only storages have this field and the next three. `shared` says whether all nodes see the same data. */
   storage?: string;
   plugintype?: string;
   content?: string;
@@ -237,7 +240,10 @@ export interface MigrationCheck {
   local_resources?: string[];
 }
 
-/** A row of GET /cluster/tasks. Without `endtime`, the task is running. Otherwise `status` is its result. Times are in Unix seconds. */
+/**
+ * A row of GET /cluster/tasks. A running task has no `endtime`. For a finished task, `status` is the result. Times are in Unix
+ * seconds.
+ */
 export interface TaskRow {
   upid: string;
   node: string;
@@ -254,7 +260,7 @@ export interface TaskStatus {
   upid: string;
   status: "running" | "stopped";
   exitstatus?: string;
-  /** The progress from 0 to 1, and the present step. Only while the task reports them. */
+  /** The progress from 0 to 1. This and `doing`, the current step, are only set while the task reports them. */
   progress?: number;
   doing?: string;
 }

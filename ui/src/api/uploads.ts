@@ -1,4 +1,4 @@
-/** Uploads from the browser to storages. They continue while the page shows something else. */
+/** Uploads files from the browser to storages. An upload continues when the user switches to another view. */
 
 import { useSyncExternalStore } from "react";
 import { words } from "../i18n/current";
@@ -28,7 +28,7 @@ export interface FileForm {
 let uploads: readonly Upload[] = [];
 let number = 0;
 const running = new Map<number, XMLHttpRequest>();
-/** The functions that repeat each upload. */
+/** For each upload, the function that starts it again. */
 const repeats = new Map<number, () => void>();
 const listeners = new Set<() => void>();
 
@@ -47,8 +47,8 @@ export function beginUpload(node: string, storage: string, chosen: FileForm, onT
   const id = ++number;
   const form = new FormData();
   for (const [name, value] of Object.entries({ content: chosen.content, ...chosen.more })) form.append(name, value);
-  form.append("filename", chosen.file, chosen.name); // last, because the server needs the other fields first
-  const request = new XMLHttpRequest(); // because fetch reports no progress
+  form.append("filename", chosen.file, chosen.name); // The file comes last, because the server needs the other fields first.
+  const request = new XMLHttpRequest(); // fetch can't report an upload's progress.
   request.open("POST", `/api2/json${nodePath(node)}/storage/${encodeURIComponent(storage)}/upload`);
   for (const [name, value] of Object.entries(csrfHeaders())) request.setRequestHeader(name, value);
   request.upload.onprogress = ({ loaded, total }) => change(id, { share: total > 0 ? loaded / total : 0 });
@@ -101,7 +101,7 @@ function become(next: readonly Upload[]): void {
   for (const listener of listeners) listener();
 }
 
-/** Lets the browser ask before it leaves the page during an upload. */
+/** Makes the browser ask for confirmation if the user leaves the page during an upload. */
 function watchLeaving(): void {
   window.removeEventListener("beforeunload", ask);
   if (running.size > 0) window.addEventListener("beforeunload", ask);

@@ -172,7 +172,7 @@ interface ScheduleProps {
   error: string | undefined;
 }
 
-/** Selects one of several usual schedules, or any calendar event. */
+/** Lets the user pick a common schedule, or type any calendar event. */
 function Schedule({ id, value, onChange, error }: ScheduleProps) {
   const { backupJobs: t } = useText();
   const [isOther, setOther] = useState(!(value in t.schedules));

@@ -95,7 +95,7 @@ function nameOf(vmid: string, guests: readonly Guest[]): string {
   return guest ? `${vmid} ${guest.name}` : vmid;
 }
 
-/** The VMs that no job includes. Empty if there are none. */
+/** Warns about the VMs that no job includes. Renders nothing if there are none. */
 function Uncovered() {
   const { backupJobs: words } = useText();
   const guests = useUncovered().data ?? [];

@@ -1,4 +1,4 @@
-/** The less common settings of a backup job, hidden until they are opened. */
+/** The less common settings of a backup job, in a collapsible section. */
 
 import { useState, type ReactNode } from "react";
 import { useText } from "../i18n/text";
@@ -6,7 +6,7 @@ import { CheckField, SelectField } from "../shell/fields";
 import { Field } from "../shell/form";
 
 interface Props {
-  /** Returns the properties that the field of a setting needs. */
+  /** Returns the props for the field of the named setting. */
   of: (name: string) => { id: string; value: string; onChange: (value: string) => void; error: string | undefined };
   flag: (name: string) => { id: string; checked: boolean; onChange: (on: boolean) => void };
   errors: Readonly<Record<string, string>>;

@@ -1,4 +1,4 @@
-/** On the overview: the VMs with overdue backups. Empty if there are none. */
+/** Warns on the datacenter's summary about VMs with overdue backups. Renders nothing if there are none. */
 
 import { Alert } from "@patternfly/react-core";
 import { useLastBackups } from "../api/backup";

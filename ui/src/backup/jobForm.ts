@@ -8,7 +8,7 @@ import type { Dictionary } from "../i18n/en";
 export const CHOICES = ["all", "exclude", "vmid", "pool"] as const;
 export type Choice = (typeof CHOICES)[number];
 
-/** Which backups are kept: by the storage's rules, all, or by the job's own rules. */
+/** The choices for retention: follow the storage's rules, keep all backups, or follow the job's own rules. */
 export const RETENTIONS = ["storage", "all", "rules"] as const;
 export type Retention = (typeof RETENTIONS)[number];
 
@@ -30,9 +30,9 @@ export interface JobForm {
   vmids: readonly string[];
   pool: string;
   retention: Retention;
-  /** The numbers by the names of the rules. */
+  /** How many backups each retention rule keeps, by the rule's name. */
   rules: Values;
-  /** The other settings by their names. An empty text is not set. */
+  /** All other settings, by name. An empty string means that the setting is not set. */
   values: Values;
 }
 
@@ -79,14 +79,14 @@ export function selectionText({ chosen }: Dictionary["backupJobs"], job: BackupJ
   return job.node === undefined ? text : chosen.onNode(text, String(job.node));
 }
 
-/** Whether the job selects any VMs. */
+/** Returns whether the form can be saved: it needs a schedule, a destination, a selection of VMs and a valid retention. */
 export function isComplete({ choice, vmids, pool, retention, rules, values }: JobForm): boolean {
   if (!values.schedule || (!values.storage && !values.dumpdir)) return false;
   if (retention === "rules" && Object.values(rules).every((number) => !(Number(number) > 0))) return false;
   return choice === "pool" ? pool !== "" : choice === "all" || vmids.length > 0;
 }
 
-/** Returns the API's parameters. For an existing job, these are only the changed ones. */
+/** Returns the API parameters for the form. For an existing job, it returns only those that differ from `before`. */
 export function printJob(form: JobForm, before?: JobForm): Parameters {
   const now = settingsOf(form);
   const then = before ? settingsOf(before) : {};
@@ -97,18 +97,18 @@ export function printJob(form: JobForm, before?: JobForm): Parameters {
   return { ...(isSame ? {} : chosen), ...Object.fromEntries(changed), ...(gone.length > 0 ? { delete: gone.join() } : {}) };
 }
 
-/** Returns the options for a backup that begins now, from the job's row. */
+/** Returns the vzdump options with which to run a job immediately. */
 export function printRun(job: BackupJob): Parameters {
   const given = Object.entries(job).filter(([key, value]) => value !== undefined && !OF_JOBS.has(key));
   return Object.fromEntries(given.map(([key, value]) => [key, typeof value === "boolean" ? Number(value) : (value as string | number)]));
 }
 
-/** The settings that only jobs have. */
+/** The settings of a job that are not passed on to vzdump. */
 const OF_JOBS: ReadonlySet<string> = new Set([
   ...["id", "type", "enabled", "schedule", "next-run", "repeat-missed", "comment", "node", "digest", "starttime", "dow", "stop"],
 ]);
 
-/** The server treats them as one setting, so new values replace all present ones. */
+/** Returns the parameters that select the VMs. The server treats them as one setting, so they replace the old selection. */
 function selectionOf({ choice, vmids, pool }: JobForm): Parameters {
   if (choice === "pool") return { pool };
   if (choice === "vmid") return { vmid: vmids.join() };

@@ -4,7 +4,7 @@ import type { BackupVolume } from "../api/backup";
 import type { Dictionary } from "../i18n/en";
 import { duration } from "../i18n/units";
 
-/** Returns its result and its age. `now` is in Unix seconds. */
+/** Returns the result and age of the last restore test as text. `now` is in Unix seconds. */
 export function lastTest(t: Dictionary, { verification }: BackupVolume, now: number): string {
   if (!verification) return t.backup.never;
   const age = duration(Math.max(0, now - verification.time));

@@ -1,12 +1,12 @@
-/** Finds the places of a guest's backups. A backup stays on its storage when the guest moves to another node. */
+/** Finds the storages that may hold a guest's backups. Backups stay behind when the guest moves to another node. */
 
 import type { Place } from "../api/backup";
 import type { Node } from "../tree/model";
 
 export interface Places {
-  /** The storages of the guest's node, followed by the local ones of the other nodes. */
+  /** The storages to query: first those of the guest's node, then the local storages of the other nodes. */
   asked: Place[];
-  /** The storages of offline nodes, and those that are not available. */
+  /** The storages that can't be queried, because they are unavailable or their node is offline. */
   silent: Place[];
 }
 

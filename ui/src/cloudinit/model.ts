@@ -3,19 +3,19 @@
 import type { PendingRow } from "../api/guest";
 import { printProperties, readProperties } from "../guest/properties";
 
-/** The settings of every guest, in order. The addresses of each network card follow them. */
+/** The settings that are shown for every guest, in order. One row for each network card's addresses follows them. */
 export const TOLD = ["ciuser", "cipassword", "sshkeys", "searchdomain", "nameserver", "ciupgrade"] as const;
 export type Told = (typeof TOLD)[number];
 
 export interface CloudRow {
   key: string;
   value: string | undefined;
-  /** The value that the drive will have after it was regenerated; undefined if it is unchanged. */
+  /** The value that the drive will have once it is regenerated; undefined if it stays the same. */
   pending: string | undefined;
   goes: boolean;
 }
 
-/** Returns the rows. `settings` are those of the guest, and `drive` has the content of its cloud-init drive. */
+/** Returns the table's rows. `settings` is the guest's configuration, and `drive` is the content of its cloud-init drive. */
 export function rowsOf(settings: Readonly<Record<string, string>>, drive: readonly PendingRow[]): CloudRow[] {
   const cards = Object.keys(settings)
     .filter((key) => /^net\d+$/.test(key))
@@ -28,12 +28,12 @@ export function rowsOf(settings: Readonly<Record<string, string>>, drive: readon
   });
 }
 
-/** Whether the drive differs from the settings. */
+/** Returns whether the cloud-init drive is out of date with the settings. */
 export function isOld(drive: readonly PendingRow[]): boolean {
   return drive.some((row) => row.pending !== undefined || row.delete);
 }
 
-/** Returns SSH keys as plain text. The setting has them percent-encoded. */
+/** Decodes the setting `sshkeys`, which is percent-encoded. */
 export function readKeys(text: string): string {
   try {
     return decodeURIComponent(text);
@@ -47,7 +47,7 @@ export function printKeys(text: string): string {
   return encodeURIComponent(lines.join("\n"));
 }
 
-/** Returns the names or types of SSH keys, which fit into one row. */
+/** Returns a one-line summary of SSH keys. It names each key by its comment, or by its type if it has no comment. */
 export function keysInWords(text: string): string {
   return readKeys(text)
     .split("\n")

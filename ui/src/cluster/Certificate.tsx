@@ -1,4 +1,4 @@
-/** Shows after a join which certificate this page uses, and offers to use the cluster's. */
+/** Tells the user after a join that the page still uses the node's old certificate, and offers to switch to the cluster's. */
 
 import { useState } from "react";
 import { Alert, Button } from "@patternfly/react-core";
@@ -10,7 +10,7 @@ import { Facts } from "../shell/parts";
 /** How long to wait for the server to load the certificate, before the page is reloaded. */
 const TAKEN_UP_MS = 1500;
 
-/** Empty unless the page uses its certificate from before the join. */
+/** Renders nothing unless the page still uses the certificate from before the join. */
 export function Certificate({ node, boxed = false }: { node: string; boxed?: boolean }) {
   const t = useText();
   const shown = usePageCertificate(node).data;

@@ -142,7 +142,7 @@ function OpenDialog({ open, local, cluster, quorum, refused, onClose }: OpenProp
 
 interface DeviceProps {
   refused: string | undefined;
-  /** Whether there are two nodes without a third vote. */
+  /** Whether the cluster has two nodes and lacks a third vote. */
   lacking: boolean;
   odd: boolean;
   onSetup: () => void;

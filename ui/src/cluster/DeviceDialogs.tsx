@@ -1,4 +1,6 @@
-/** Sets up the QDevice, by SSH after a comparison of the host key, or by hand. Also removes it. */
+/**
+ * The dialogs that set up and remove the QDevice. The setup is done by hand, or over SSH once the user has checked the host key.
+ */
 
 import { useState } from "react";
 import { Checkbox, Button, ClipboardCopy, FormGroup, FormSelect, FormSelectOption, Radio } from "@patternfly/react-core";

@@ -1,4 +1,4 @@
-/** Shows the join information for another node. Creates join tokens, with which a node can join without a password. */
+/** Shows the information that another node needs to join. Also creates join tokens, which replace the password. */
 
 import { useState } from "react";
 import { Button, ClipboardCopy, FormGroup, FormSelect, FormSelectOption } from "@patternfly/react-core";
@@ -13,7 +13,7 @@ import { Dialog } from "../shell/Dialog";
 import { informationText } from "./invitation";
 
 interface Props {
-  /** Why no token can be created. */
+  /** Why the user may not create tokens; undefined if they may. */
   refused: string | undefined;
   onClose: () => void;
 }

@@ -184,7 +184,7 @@ interface ByHandProps {
   onChange: (given: { address: string; fingerprint: string }) => void;
 }
 
-/** Joins without join information: the user enters an address and compares its fingerprint. */
+/** The fields for a join without join information. The user enters a member's address and checks its fingerprint. */
 function ByHand({ given, errors, onChange }: ByHandProps) {
   const t = useText();
   const asking = useAttempt();

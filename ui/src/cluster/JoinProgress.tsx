@@ -1,4 +1,7 @@
-/** The progress of a join, including the seconds in which the node does not answer. Afterwards, it offers the cluster's certificate. */
+/**
+ * Shows the progress of a join, during which the node stops answering for some seconds. After the join, it offers to switch to
+ * the cluster's certificate.
+ */
 
 import { useEffect } from "react";
 import { Alert, Spinner } from "@patternfly/react-core";

@@ -1,4 +1,4 @@
-/** Selects this node's address and the priority of each link. */
+/** The fields for Corosync's links. For each link, the user selects an address of this node and a priority. */
 
 import { Button, FormSelect, FormSelectOption, TextInput } from "@patternfly/react-core";
 import TrashIcon from "@patternfly/react-icons/dist/esm/icons/trash-icon";
@@ -9,7 +9,7 @@ import { MOST_LINKS, withOneMore, type Link, type Own } from "./links";
 interface Props {
   links: Link[];
   own: Own[];
-  /** The links of an existing cluster. Their number and priorities can't be changed here. */
+  /** Set for a join: a member's address on each link. The user then can't add or remove links, or set priorities. */
   peers?: ReadonlyMap<number, string>;
   errors: Readonly<Record<string, string>>;
   onChange: (links: Link[]) => void;

@@ -1,4 +1,4 @@
-/** The cluster's nodes: state, votes, the address and quality of each link, and the difference of the clocks. */
+/** The table of the cluster's nodes. It shows each node's state, votes, link addresses, link quality and clock offset. */
 
 import { Button, Tooltip } from "@patternfly/react-core";
 import PencilIcon from "@patternfly/react-icons/dist/esm/icons/pencil-alt-icon";
@@ -94,7 +94,7 @@ function LinkNote({ state }: { state: LinkState | undefined }) {
   return <span className={bad ? "kv-note kv-bad" : "kv-note kv-quiet"}>{words.join(" · ")}</span>;
 }
 
-/** A difference of a second is shown, because tickets and certificates depend on the time. */
+/** Shows a clock's offset. One second or more is highlighted, because tickets and certificates depend on the time. */
 function ClockNote({ ms }: { ms: number | undefined }) {
   const { language } = useLanguage();
   if (ms === undefined) return null;

@@ -1,4 +1,4 @@
-/** Changes a node's votes. Shows the effect on quorum before. */
+/** The dialog that changes a node's votes. It previews the effect on quorum. */
 
 import { useDeferredValue, useState } from "react";
 import { Alert } from "@patternfly/react-core";
@@ -56,7 +56,7 @@ export function VotesDialog({ member, quorum, onClose }: { member: Member; quoru
   );
 }
 
-/** The quorum with these votes: their number, and which nodes may fail. */
+/** Describes a quorum: the total and needed votes, and which nodes may fail. */
 function Outlook({ title, quorum }: { title: string; quorum: Quorum }) {
   const t = useText();
   const lost = losses(quorum, t);

@@ -1,6 +1,6 @@
 /**
- * The text that a user copies from a member to the joining node: the join information (JSON in base64), or a join token,
- * which also replaces the password.
+ * Writes and parses the text that a user copies from a cluster member to the joining node. The text is either the join
+ * information (JSON in base64) or a join token. A token also replaces the password.
  */
 
 import type { JoinAnswer } from "../api/types";
@@ -8,11 +8,11 @@ import type { JoinAnswer } from "../api/types";
 export interface Invitation {
   address: string;
   fingerprint: string;
-  /** The peer's addresses by link. */
+  /** The member's addresses, by link number. */
   links: ReadonlyMap<number, string>;
   /** The cluster's name, if it is known. */
   cluster: string | undefined;
-  /** The whole text, if it is a token. */
+  /** The join token; undefined if the text was join information. */
   token: string | undefined;
 }
 
@@ -20,7 +20,7 @@ const TOKEN = "kvorum-join-";
 const RING = /^ring(\d)_addr$/;
 const FINGERPRINT = /^([0-9A-F]{2}:){31}[0-9A-F]{2}$/i;
 
-/** Returns the text to copy. It leads to the answer's preferred node. */
+/** Returns the join information as text to copy. It tells the joining node to contact `answer.preferred_node`. */
 export function informationText(answer: JoinAnswer): string {
   const node = answer.nodelist.find(({ name }) => name === answer.preferred_node);
   const links = linksOf(node ?? {});
@@ -45,7 +45,7 @@ export function linksOf(node: Readonly<Record<string, unknown>>): Map<number, st
   return new Map([...links].sort(([a], [b]) => a - b));
 }
 
-/** Parses the pasted text. Returns undefined if it is neither of the two, or incomplete. */
+/** Parses pasted join information or a join token. Returns undefined if the text is incomplete or is something else. */
 export function readInvitation(text: string): Invitation | undefined {
   const coded = text.replace(/\s+/g, "");
   try {
@@ -67,7 +67,7 @@ function readInformation(coded: string): Invitation | undefined {
   return { address, fingerprint: fingerprint.toUpperCase(), links, cluster, token: undefined };
 }
 
-/** Parses a token, which is MessagePack of [1, address, digest of the certificate, {link: address}, secret]. */
+/** Parses a join token. It encodes the MessagePack array [1, address, certificate digest, {link: address}, secret]. */
 function readToken(coded: string): Invitation | undefined {
   const reader = new Reader(bytesIn(coded.slice(TOKEN.length).replaceAll("-", "+").replaceAll("_", "/")));
   const [version, address, digest, links, secret] = reader.list();

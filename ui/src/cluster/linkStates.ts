@@ -2,7 +2,7 @@
 
 import type { LinksAnswer } from "../api/types";
 
-/** The loss from which it is shown. The server warns from the same value on. */
+/** Packet loss is shown from this percentage upwards. The server uses the same threshold for its warning. */
 const LOSS_PERCENT = 5;
 
 export interface LinkState {
@@ -10,11 +10,11 @@ export interface LinkState {
   down: string[];
   /** The longest round trip time of all connections, in milliseconds. */
   latencyMs: number | undefined;
-  /** The highest loss of all connections in percent, if it is high enough to be shown. */
+  /** The highest packet loss of all connections, in percent; undefined if it is below `LOSS_PERCENT`. */
   lossPercent: number | undefined;
 }
 
-/** Returns the state of one node's link from its own report and those of the others; undefined without any report. */
+/** Returns the state of one link of a node, from the reports of both ends. Returns undefined if there is no report. */
 export function linkState(answer: LinksAnswer | null, node: string, link: number): LinkState | undefined {
   const rows = (answer?.links ?? []).filter(
     (row) => row.link === link && (row.node === node || row.to === node),
@@ -30,7 +30,7 @@ export function linkState(answer: LinksAnswer | null, node: string, link: number
   };
 }
 
-/** Returns how far a node's clock is ahead of the local one, in milliseconds, by the most precise measurement. */
+/** Returns how many milliseconds a node's clock is ahead of the local clock. The most precise measurement is used. */
 export function clockAhead(answer: LinksAnswer | null, local: string, node: string): number | undefined {
   const rows = (answer?.clocks ?? [])
     .filter((row) => (row.node === local && row.to === node) || (row.node === node && row.to === local))

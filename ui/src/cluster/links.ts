@@ -1,4 +1,4 @@
-/** The links of a node that creates or joins a cluster: the address of this node on each. */
+/** Chooses this node's address on each Corosync link, when the node creates or joins a cluster. */
 
 import type { NetworkRow } from "../api/types";
 
@@ -8,7 +8,7 @@ export const MOST_LINKS = 8;
 /** An address of the node. */
 export interface Own {
   address: string;
-  /** With the prefix length of its network. */
+  /** The address with its prefix length, such as 192.0.2.5/24. */
   cidr: string;
   iface: string;
 }
@@ -32,7 +32,10 @@ export function ownAddresses(rows: readonly NetworkRow[]): Own[] {
   });
 }
 
-/** Returns this node's address in the network of each link. `peers` has the peer's addresses by link. Each address is used once. */
+/**
+ * Returns the links for a join. `peers` has a member's address on each link. Each link gets an address of this node in the same
+ * subnet, or an empty one if none fits. No address is used twice.
+ */
 export function linksTo(peers: ReadonlyMap<number, string>, own: readonly Own[]): Link[] {
   const free = [...own];
   return [...peers].map(([number, peer]) => {
@@ -63,7 +66,7 @@ export function linkParameters(links: readonly Link[]): Record<string, string> {
   );
 }
 
-/** Whether an address is in the network of a CIDR. Both must be of the same family. */
+/** Returns whether an address is within a CIDR's network. Returns false if one is IPv4 and the other IPv6. */
 export function isWithin(cidr: string, address: string): boolean {
   const [network = "", length = ""] = cidr.split("/");
   const [own, other] = [bitsOf(network), bitsOf(address)];
@@ -71,7 +74,7 @@ export function isWithin(cidr: string, address: string): boolean {
   return own.slice(0, Number(length)) === other.slice(0, Number(length));
 }
 
-/** Returns an address as a text of zeros and ones, or undefined if it is invalid. */
+/** Returns an IP address as a string of bits, or undefined if it is invalid. */
 function bitsOf(address: string): string | undefined {
   if (/^\d+(\.\d+){3}$/.test(address)) return address.split(".").map((part) => bits(Number(part), 8)).join("");
   if (!address.includes(":")) return undefined;

@@ -7,14 +7,14 @@ export interface Member {
   name: string;
   id: number | undefined;
   votes: number;
-  /** The addresses by link, the first link first. */
+  /** The addresses by link number, in ascending order. */
   addresses: ReadonlyMap<number, string>;
   state: "online" | "offline";
   /** Whether this node serves the page. */
   local: boolean;
 }
 
-/** Returns all nodes of the membership and the configuration, sorted by id. */
+/** Returns every node that appears in the cluster's status or configuration, sorted by id. */
 export function readMembers(status: ClusterStatusRow[], configured: ConfiguredNode[]): Member[] {
   const members = new Map<string, Member>();
   for (const row of status) {
@@ -40,7 +40,7 @@ export function readMembers(status: ClusterStatusRow[], configured: ConfiguredNo
   return [...members.values()].sort((a, b) => (a.id ?? 0) - (b.id ?? 0) || a.name.localeCompare(b.name));
 }
 
-/** Returns the numbers of all links that a node has, in order. */
+/** Returns the link numbers that any member uses, in ascending order. */
 export function linkNumbers(members: readonly Member[]): number[] {
   return [...new Set(members.flatMap(({ addresses }) => [...addresses.keys()]))].sort((a, b) => a - b);
 }

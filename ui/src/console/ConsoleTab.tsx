@@ -1,4 +1,4 @@
-/** A guest's consoles: its display and its serial ports, one at a time, while it runs. */
+/** The console tab of a running guest. It shows either the display or one of the serial ports. */
 
 import { useState } from "react";
 import { Button, ToggleGroup, ToggleGroupItem } from "@patternfly/react-core";
@@ -14,7 +14,7 @@ import { TerminalConsole } from "./TerminalConsole";
 interface Props {
   guest: Guest;
   config: GuestConfig | undefined;
-  /** Why the guest can't be started. */
+  /** Why the user may not start the guest; undefined if they may. */
   refused: string | undefined;
 }
 

@@ -1,4 +1,4 @@
-/** A guest's display by noVNC. The page scales it to the available space. */
+/** Shows a guest's display with noVNC, scaled to the available space. */
 
 import { useCallback, useRef } from "react";
 import { Button, DropdownItem } from "@patternfly/react-core";
@@ -63,7 +63,7 @@ export function DisplayConsole({ node, vmid, name, spice }: Props) {
     for (const key of [...keys].reverse()) rfb?.sendKey(keysymOf(key), null, false);
     rfb?.focus();
   };
-  /** The keyboard of a phone sends text and no keys. */
+  /** Sends text as key presses. A phone's on-screen keyboard produces text instead of key events. */
   const type = (text: string) => {
     for (const character of text) session.current?.rfb.sendKey(keysymOf(character), null);
   };

@@ -1,4 +1,7 @@
-/** Downloads the file that virt-viewer opens. Its proxy is this page's host, because the browser can reach it. */
+/**
+ * A button that downloads the connection file for virt-viewer. The file names this page's host as the SPICE proxy, because the
+ * user's computer is known to reach that host.
+ */
 
 import { useState } from "react";
 import { Button } from "@patternfly/react-core";

@@ -1,4 +1,4 @@
-/** A terminal by xterm, for a guest's serial port or a node's shell. */
+/** Shows a guest's serial port or a node's shell in an xterm.js terminal. */
 
 import { useCallback } from "react";
 import { useText } from "../i18n/text";
@@ -7,11 +7,11 @@ import { Screen } from "./Screen";
 import { askConsole, keysFrame, openSocket } from "./socket";
 import { useConsole, type Open, type Session } from "./useConsole";
 
-/** The interval between signs of life, without which proxies close the connection. */
+/** The interval between keepalive messages. Without them, proxies close an idle connection. */
 const ALIVE_MS = 30_000;
 const OK = "OK";
 
-/** `path` is that of a guest or a node. `serial` is one of the guest's ports. */
+/** The terminal. `path` is the API path of a guest or a node. For a guest, `serial` names the port. */
 export function TerminalConsole({ path, serial, label }: { path: string; serial?: string; label: string }) {
   const t = useText();
   const open = useCallback<Open<Session>>(

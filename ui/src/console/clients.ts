@@ -1,4 +1,4 @@
-/** The clients of consoles, noVNC and xterm. They are large, so they are loaded when a console is opened or the page is idle. */
+/** Loads the console clients, noVNC and xterm. They are large, so this waits until a console opens or the page is idle. */
 
 import { NotLoaded } from "../shell/Boundary";
 import { alsoLater } from "../shell/later";

@@ -1,6 +1,6 @@
 /** Finds the consoles of a guest in its configuration. Pure. */
 
-/** Returns `display`, `serial0`, and so on. The default console comes first. */
+/** Returns the names of the guest's consoles, such as `display` and `serial0`. The default console comes first. */
 export function consolesOf(config: Readonly<Record<string, string | number>>): string[] {
   const serial = Object.keys(config)
     .filter((key) => /^serial\d$/.test(key) && config[key] === "socket")
@@ -11,7 +11,7 @@ export function consolesOf(config: Readonly<Record<string, string | number>>): s
   return ["display", ...serial];
 }
 
-/** Whether the display is also available by SPICE, in a program outside the browser. */
+/** Returns whether the display is also available over SPICE, for a viewer outside the browser. */
 export function hasSpice(config: Readonly<Record<string, string | number>>): boolean {
   return displayOf(config).startsWith("qxl");
 }

@@ -1,4 +1,4 @@
-/** The numbers of keys in X11 (keysymdef.h), which VNC uses. Pure. */
+/** The X11 keysyms (keysymdef.h) with which VNC identifies keys. Pure. */
 
 export const KEYS: Readonly<Record<string, number>> = {
   Backspace: 0xff08,
@@ -19,7 +19,7 @@ export const KEYS: Readonly<Record<string, number>> = {
 const LATIN_1 = 0xff;
 const UNICODE = 0x0100_0000;
 
-/** Returns the number of a named key or of a character. */
+/** Returns the keysym for a key's name or for a character. */
 export function keysymOf(key: string): number {
   const named = KEYS[key];
   if (named !== undefined) return named;

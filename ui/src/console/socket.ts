@@ -1,4 +1,4 @@
-/** Opens the websocket of a console, and explains why it closed. */
+/** Requests a console from the server, and opens its websocket. */
 
 import type { ConsoleOffer } from "../api/guest";
 import { call } from "../api/client";
@@ -11,7 +11,7 @@ export async function askConsole(path: string, kind: Kind, more: Record<string, 
   return call<ConsoleOffer>("POST", `${path}/${kind}`, { websocket, ...more });
 }
 
-/** Opens the websocket. Browsers send the cookie with the ticket. */
+/** Opens a console's websocket. The browser sends the login cookie by itself. */
 export function openSocket(path: string, offer: ConsoleOffer): WebSocket {
   const query = new URLSearchParams({ port: String(offer.port), vncticket: offer.ticket });
   const scheme = location.protocol === "https:" ? "wss" : "ws";
@@ -20,7 +20,7 @@ export function openSocket(path: string, offer: ConsoleOffer): WebSocket {
   return socket;
 }
 
-/** Returns a frame with keys for a terminal. Its length counts bytes. */
+/** Returns the message that sends typed text to a terminal, `0:LENGTH:TEXT`. The length is in bytes, not characters. */
 export function keysFrame(keys: string): Uint8Array<ArrayBuffer> {
   const bytes = new TextEncoder().encode(keys);
   const head = new TextEncoder().encode(`0:${bytes.length}:`);

@@ -1,9 +1,9 @@
 /**
- * Lets xterm work with the page's Content-Security-Policy, which forbids style elements. xterm gets a document that creates
- * other elements instead. Their text becomes a style sheet of the page.
+ * Lets xterm work under the page's Content-Security-Policy, which forbids `<style>` elements. When xterm creates one, it gets a
+ * hidden `<span>` instead. The CSS that xterm writes into the span goes into an adopted style sheet of the page.
  */
 
-/** Creates an element without the function that xterm calls. */
+/** Creates an element without calling `document.createElement`, which `opened` replaces temporarily. */
 function made(tag: string): HTMLElement {
   return document.createElementNS("http://www.w3.org/1999/xhtml", tag);
 }
@@ -27,18 +27,21 @@ class Rules {
   }
 }
 
-/** Opens a terminal. xterm 6.0.0 always creates one of its style elements with the page's own document. */
+/**
+ * Calls `open` with `document.createElement` temporarily replaced. This is needed because xterm 6.0.0 creates one of its style
+ * elements through the real document, even when it is given `strictDocument()`.
+ */
 export function opened(open: () => void): void {
   const value = (tag: string) => (tag === "style" ? new Rules().element() : made(tag));
   Object.defineProperty(document, "createElement", { value, configurable: true });
   try {
     open();
   } finally {
-    Reflect.deleteProperty(document, "createElement"); // restores the function of the prototype
+    Reflect.deleteProperty(document, "createElement"); // Exposes the original method again.
   }
 }
 
-/** Returns the document that xterm gets. */
+/** Returns a proxy of the document for xterm. It creates substitutes in place of style elements. */
 export function strictDocument(): Document {
   return new Proxy(document, {
     get(target, name) {

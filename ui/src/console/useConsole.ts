@@ -1,4 +1,4 @@
-/** Opens a console on the page, keeps the reason for its end, and can open it again. */
+/** Manages a console's connection: opens it, remembers why it ended, and reconnects on request. */
 
 import { useCallback, useEffect, useRef, useState } from "react";
 
@@ -8,10 +8,10 @@ export interface Session {
   close: () => void;
 }
 
-/** Opens a session in an element. Calls `ended` once when it is over, with the server's sentence if there is one. */
+/** A function that opens a console in `screen`. It calls `ended` once when the session ends, with the server's reason if any. */
 export type Open<S extends Session> = (screen: HTMLElement, ended: (why: string) => void, opened: () => void) => Promise<S>;
 
-/** `open` must be the same function as long as the console is the same. */
+/** Opens a console and returns its state. Memoize `open`, because a new function reconnects the console. */
 export function useConsole<S extends Session>(open: Open<S>) {
   const screen = useRef<HTMLDivElement>(null);
   const session = useRef<S>(undefined);

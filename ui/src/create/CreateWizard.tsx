@@ -1,4 +1,4 @@
-/** Creates a VM in several steps. The server's error for a parameter is shown at its field, in its step. */
+/** The wizard that creates a VM. If the server rejects a parameter, the wizard returns to that field and shows the error. */
 
 import { useEffect, useState } from "react";
 import { Alert, Button, Form, Modal, ModalBody, ModalFooter, ModalHeader } from "@patternfly/react-core";
@@ -30,7 +30,7 @@ export default function CreateWizard({ cluster, node, onClose }: { cluster: Clus
   useEffect(() => {
     void nextId().then((vmid) => setDraft((before) => (before.vmid === "" ? { ...before, vmid } : before)));
   }, []);
-  // A field's change is based on the draft as last rendered. It must not undo an id that has arrived since.
+  // `next` is based on the last rendered draft. If the server has suggested a VM id since that render, keep the id.
   const change = (next: Draft) => setDraft((before) => (next.vmid === draft.vmid ? { ...next, vmid: before.vmid } : next));
   const wrong = Object.keys(errors)[0];
   const [told, setTold] = useState<string>();

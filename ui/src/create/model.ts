@@ -1,4 +1,4 @@
-/** A new guest in the wizard: its defaults, its settings, and the step of each parameter. Pure. */
+/** The wizard's logic: it adapts and checks the draft of a new guest, and converts it to API parameters. Pure. */
 
 import type { Settings } from "../api/guest";
 import { printNic, type Nic } from "../guest/properties";
@@ -34,12 +34,14 @@ export interface Draft {
   nic: Nic | undefined;
 }
 
-/** Returns the bus of the disks. Without drivers, Windows gets one that it supports. */
+/** Returns the bus for the disks. It is SCSI, except that Windows without a driver CD gets SATA. */
 export const busOf = ({ ostype, drivers }: Draft): "sata" | "scsi" => (needsDrivers(ostype) && drivers.volume === "" ? "sata" : "scsi");
 
 /**
- * Returns the API's parameters. The server chooses the boot order, which then also includes disks and images that are added
- * later. The wizard sets it only if an empty disk comes before an imported one, so that the guest boots from the latter.
+ * Returns the API parameters that create the guest.
+ *
+ * The boot order is normally left to the server, so that it also covers disks and images that are added later. The wizard sets it
+ * only if an empty disk comes before an imported disk. The guest then boots from the imported disk.
  */
 export function settingsOf(draft: Draft, printDisk: (disk: DiskForm) => string, printCd: (cd: CdForm) => string): Settings {
   const bus = busOf(draft);
@@ -69,7 +71,7 @@ export function settingsOf(draft: Draft, printDisk: (disk: DiskForm) => string, 
   };
 }
 
-/** UEFI with Secure Boot keys, and a TPM. Their volumes are on the storage of the first disk. */
+/** Returns the settings for UEFI with Secure Boot keys and for a TPM. Their volumes go on the same storage as `disk`. */
 function uefi(disk: DiskForm | undefined): Settings {
   const format = disk?.format ? `,format=${disk.format}` : "";
   return {
@@ -80,7 +82,10 @@ function uefi(disk: DiskForm | undefined): Settings {
   };
 }
 
-/** Returns the draft for another operating system, with at least the memory and disk that it needs, and a network card that it supports. */
+/**
+ * Returns the draft with a different operating system. Memory and the first disk are raised to the system's minimum, and the
+ * network card is changed to a supported model.
+ */
 export function withSystem(draft: Draft, ostype: string): Draft {
   const next = withCard({ ...draft, ostype });
   if (ostype !== WINDOWS_11) return next;
@@ -88,7 +93,7 @@ export function withSystem(draft: Draft, ostype: string): Draft {
   return { ...next, disks, memory: Number(draft.memory) < 4096 ? "4096" : draft.memory };
 }
 
-/** Returns the draft with other drivers, and a matching network card. */
+/** Returns the draft with a different driver CD, and with a network card that suits it. */
 export const withDrivers = (draft: Draft, drivers: CdForm): Draft => withCard({ ...draft, drivers });
 
 function withCard(draft: Draft): Draft {
@@ -96,7 +101,7 @@ function withCard(draft: Draft): Draft {
   return draft.nic?.model === present ? { ...draft, nic: { ...draft.nic, model: fitting } } : draft;
 }
 
-/** Returns the step with the field for a parameter. */
+/** Returns the wizard step that contains the field for an API parameter. */
 export function stepOf(parameter: string): Step {
   if (/^(vmid|name|onboot|node)$/.test(parameter)) return "general";
   if (/^(ostype|ide\d|agent|serial0)$/.test(parameter)) return "system";
@@ -109,7 +114,7 @@ export function stepOf(parameter: string): Step {
 /** The server requires names in the form of a DNS name. */
 const NAME = /^(?=.{1,253}$)[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?(\.[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)*$/i;
 
-/** Returns the errors that the server would report for the id and the name, so that the first step shows them. `taken` has all existing ids. */
+/** Checks the id and the name as the server would, so that the first step can show errors. `taken` lists the ids in use. */
 export function generalFaults({ vmid, name }: Pick<Draft, "vmid" | "name">, taken: readonly number[]): { vmid?: "range" | "taken"; name?: "form" } {
   const id = Number(vmid);
   const outside = /^\d+$/.test(vmid) && (id < 100 || id > 999_999_999);
@@ -119,7 +124,7 @@ export function generalFaults({ vmid, name }: Pick<Draft, "vmid" | "name">, take
   };
 }
 
-/** Returns what is missing in a step, or undefined if the next one may follow. */
+/** Returns what is missing or invalid in a step, or undefined if the user may go on. */
 export function lacks(step: Step, draft: Draft, taken: readonly number[] = []): "vmid" | "name" | "storage" | "image" | "memory" | "cpu" | undefined {
   if (step === "general" && !/^\d+$/.test(draft.vmid)) return "vmid";
   if (step === "general") {

@@ -11,7 +11,7 @@ import type { Tab } from "../shell/route";
 import type { Cluster } from "../tree/model";
 import { Summary } from "./Summary";
 
-/** Loaded when it is first opened, because it has many dialogs and few visits need them. */
+/** These tabs are loaded lazily, because they have many dialogs that most sessions never open. */
 const ClusterTab = laterView(async () => (await import("../cluster/ClusterTab")).ClusterTab);
 const StoragesTab = laterView(async () => (await import("../storage/StoragesTab")).StoragesTab);
 const JobsTab = laterView(async () => (await import("../backup/JobsTab")).JobsTab);

@@ -1,4 +1,4 @@
-/** Explains the quorum by a picture (a mark for each vote, and a line at the majority) and in sentences. */
+/** Explains the quorum in words and with a diagram. The diagram has a mark for each vote and a line at the majority. */
 
 import CheckCircleIcon from "@patternfly/react-icons/dist/esm/icons/check-circle-icon";
 import ExclamationCircleIcon from "@patternfly/react-icons/dist/esm/icons/exclamation-circle-icon";
@@ -63,7 +63,7 @@ export function QuorumCard({ quorum, all = false, action }: Props) {
   );
 }
 
-/** Green; amber if one more failure would stop changes; red without quorum. */
+/** The quorum's state. It is green if all is well, amber if one more failure could end quorum, and red without quorum. */
 function Verdict({ quorum }: { quorum: Quorum }) {
   const t = useText();
   const state = standing(quorum);

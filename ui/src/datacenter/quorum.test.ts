@@ -4,7 +4,7 @@ import { de } from "../i18n/de";
 import { en } from "../i18n/en";
 import { bringBack, explain, losses, mayFailAtOnce, readQuorum, refusedEdits, standing } from "./quorum";
 
-/** "a:1 b:2 -c:1": a dash marks a node that is off. */
+/** Builds a cluster from a text such as "a:1 b:2 -c:1". Each word is a node with its votes, and a dash marks it as offline. */
 function cluster(text: string, quorate: boolean) {
   const status: ClusterStatusRow[] = [
     { type: "cluster", id: "cluster", name: "c", version: 1, nodes: 0, quorate: quorate ? 1 : 0 },

@@ -1,4 +1,4 @@
-/** Explains the quorum: the present and needed votes, which nodes may fail, and which ones restore it. */
+/** Explains the quorum: how many votes are present and needed, which nodes may fail, and which must return to restore it. */
 
 import type { ClusterStatusRow, ConfiguredNode, LossChoice, QuorumAnswer } from "../api/types";
 import type { Dictionary } from "../i18n/en";
@@ -18,11 +18,11 @@ export interface Quorum {
   present: number;
   expected: number;
   needed: number;
-  /** The server's own explanation; undefined if it has no such method. */
+  /** The answer of GET /kvorum/quorum; undefined if the server has no such method. */
   answer: QuorumAnswer | undefined;
 }
 
-/** Combines the membership, the configured votes, and the server's own count if there is one. */
+/** Builds the quorum from the nodes' status and configured votes. The server's own count takes precedence if it is known. */
 export function readQuorum(
   status: ClusterStatusRow[],
   configured: ConfiguredNode[],
@@ -48,14 +48,14 @@ export function readQuorum(
   };
 }
 
-/** Returns the QDevice if its vote is missing. It is a voter, but no node. */
+/** Returns the QDevice as an offline voter if its vote is missing. It is not a node, so the list of nodes lacks it. */
 function absentDevice(nodes: Voter[], expected: number, answer: QuorumAnswer | null): Voter | undefined {
   const name = answer?.missing?.find((missing) => nodes.every((node) => node.name !== missing));
   const votes = expected - sum(nodes);
   return name === undefined || votes <= 0 ? undefined : { name, votes, online: false };
 }
 
-/** Returns how many online nodes may fail at once, whichever they are. */
+/** Returns how many online nodes can fail together without ending quorum, in the worst case. */
 export function mayFailAtOnce(quorum: Quorum): number {
   const heaviest = online(quorum)
     .map((voter) => voter.votes)
@@ -70,19 +70,27 @@ export function mayFailAtOnce(quorum: Quorum): number {
 
 export type Standing = "fine" | "some" | "none" | "lost";
 
-/** Whether changes are possible now, and after the failure of any, some or none of the nodes. */
+/**
+ * Returns how safe the quorum is. `fine` means that any one node may fail, `some` that only certain nodes may, and `none` that no
+ * node may. `lost` means that there is no quorum. A single node counts as `fine`.
+ */
 export function standing(quorum: Quorum): Standing {
   if (!quorum.quorate) return "lost";
   if (!quorum.clustered || quorum.voters.length < 2 || mayFailAtOnce(quorum) > 0) return "fine";
   return spare(quorum).length > 0 ? "some" : "none";
 }
 
-/** Returns the online nodes that may fail alone. */
+/** Returns each online node whose failure alone would not end quorum. */
 function spare(quorum: Quorum): Voter[] {
   return online(quorum).filter((voter) => quorum.present - voter.votes >= quorum.needed);
 }
 
-/** Returns the fewest offline nodes that would restore quorum, or an empty list if they can't. */
+/**
+ * Returns the options for restoring quorum. Each option is a list of offline voters that must come back.
+ *
+ * Every voter that is enough alone is an option. If there is no such voter, the smallest group with enough votes is the only
+ * option. The result is empty if all offline voters together are too few.
+ */
 export function bringBack(quorum: Quorum): Voter[][] {
   const missing = quorum.needed - quorum.present;
   const off = quorum.voters.filter((voter) => !voter.online && voter.votes > 0);
@@ -112,7 +120,7 @@ export function explain(quorum: Quorum, t: Dictionary): string[] {
   ];
 }
 
-/** Returns the warnings about the cluster's votes, in the user's language if it has them. */
+/** Returns the warnings about the cluster's votes. A warning without a translation keeps the server's English text. */
 export function cautions(quorum: Quorum, t: Dictionary): string[] {
   const told = quorum.answer?.cautions;
   if (!told) return isEvenPair(quorum) ? [t.quorum.twoNodes] : [];
@@ -126,7 +134,7 @@ export function cautions(quorum: Quorum, t: Dictionary): string[] {
 
 const MOST_LOSSES = 8;
 
-/** Describes the sets of voters whose failure at once ends quorum; undefined if each has only one voter. */
+/** Describes the sets of voters that end quorum by failing together. Returns undefined if no set has more than one voter. */
 export function losses(quorum: Quorum, t: Dictionary): string | undefined {
   const sets = quorum.answer?.losses ?? [];
   if (!quorum.quorate || !sets.some((set) => sizeOf(set) > 1)) return undefined;

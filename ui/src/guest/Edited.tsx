@@ -1,4 +1,4 @@
-/** Shows in an open dialog that somebody else has changed its settings. */
+/** Warns in an open dialog when somebody else changes the settings that it edits. */
 
 import { useState } from "react";
 import { Alert } from "@patternfly/react-core";
@@ -15,8 +15,10 @@ interface Props {
 }
 
 /**
- * Empty until one of the settings differs from the time when the dialog was opened. Then it shows the present value, and the
- * user's input is kept. A save sends the digest of the settings shown here, so it overwrites nothing unseen.
+ * Shows the new value of each setting that has changed since the dialog opened. Renders nothing if none has changed.
+ *
+ * The user's input is kept. A save sends the digest of the settings shown here, so it only overwrites values that the user has
+ * seen.
  */
 export function Edited({ settings, names, say = (value) => value }: Props) {
   const t = useText();

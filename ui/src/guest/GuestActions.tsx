@@ -1,4 +1,4 @@
-/** Carries out the actions that the guest's buttons and the tree's menu offer. Asks first, or opens a dialog, where an action needs it. */
+/** Carries out a guest's actions for its buttons and for the tree's menu. Some actions first open a confirmation or dialog. */
 
 import { createContext, useContext, useState, type ReactNode } from "react";
 import { Alert, AlertActionCloseButton } from "@patternfly/react-core";
@@ -13,9 +13,9 @@ import { ConfirmPower } from "./ConfirmPower";
 import { MigrateDialog } from "./MigrateDialog";
 
 export interface GuestActions {
-  /** Begins an action, or asks about it first. */
+  /** Starts an action, or opens its confirmation or dialog. */
   begin: (guest: Guest, action: GuestAction) => void;
-  /** The last refusal, to be shown; null if there was none. */
+  /** An alert with the error of the last action, if it failed. */
   refusal: ReactNode;
 }
 
@@ -27,7 +27,7 @@ export function GuestActionsProvider({ cluster, children }: { cluster: Cluster; 
   const [asked, setAsked] = useState<{ guest: Guest; action: GuestAction }>();
   const [failure, setFailure] = useState<{ what: string; why: string; silent: boolean }>();
   const close = () => setAsked(undefined);
-  // A dialog shows the guest's present state, and not that at its opening.
+  // Look the guest up again, so that an open dialog shows its current state.
   const guest = asked && (cluster.guests.find(({ vmid }) => vmid === asked.guest.vmid) ?? asked.guest);
 
   const act = async (guest: Guest, action: PowerAction) => {

@@ -22,7 +22,7 @@ import { ConfigTable } from "./ConfigTable";
 import { HARDWARE_RIGHTS, useRefusal } from "./refusal";
 
 const RECENT = 6;
-/** More than the page shows, because consoles are left out. */
+/** How many tasks to request. It is more than `RECENT`, because console sessions are filtered out afterwards. */
 const ASKED = 25;
 const ConsoleTab = laterView(async () => (await import("../console/ConsoleTab")).default);
 const HardwareTab = laterView(async () => (await import("../hardware/HardwareTab")).default);
@@ -32,7 +32,7 @@ const SnapshotsTab = laterView(async () => (await import("../snapshots/Snapshots
 const BackupTab = laterView(async () => (await import("../backup/BackupTab")).default);
 const ReplicationTab = laterView(async () => (await import("../replication/ReplicationTab")).default);
 
-/** The privileges of which one is needed to change something in a tab. */
+/** The privileges that allow changes in each tab. Any one of them is enough. */
 const CHANGES: Partial<Record<Tab<"guest">, readonly string[]>> = {
   hardware: HARDWARE_RIGHTS,
   cloudinit: ["VM.Config.Cloudinit"],
@@ -88,7 +88,7 @@ export function GuestView({ guest: listed, cluster, tab = "summary" }: Props) {
   );
 }
 
-/** Explains an empty list of tasks. Without a right on the node, users only see their own. */
+/** Returns the text for an empty task list. Users without Sys.Audit on the node see only their own tasks. */
 function useNoTasks(node: string): string {
   const t = useText();
   return useRights()(`/nodes/${node}`, "Sys.Audit") ? t.guest.noTasks : t.guest.noOwnTasks;
@@ -135,7 +135,7 @@ function Summary({ guest, status, config, whose }: SummaryProps) {
   );
 }
 
-/** Returns the guest with the state from its own node, because the list of all guests may be older. */
+/** Returns the guest with the state that its own node reports, which may be newer than the cluster's list of guests. */
 function withLiveState(guest: Guest, status: GuestStatus | undefined): Guest {
   if (status === undefined || guest.state === "template") return guest;
   return { ...guest, state: stateOf(status) };

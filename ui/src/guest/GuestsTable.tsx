@@ -7,7 +7,7 @@ import { hrefOf } from "../shell/route";
 import { GuestIcon, StateText } from "../tree/icons";
 import type { Guest } from "../tree/model";
 
-/** `placed` also shows the node of each guest. */
+/** A table of guests. If `placed` is true, it has a column for each guest's node. */
 export function GuestsTable({ guests, placed = false }: { guests: Guest[]; placed?: boolean }) {
   const t = useText();
   const load = placed ? "kv-wide" : undefined;

@@ -75,7 +75,8 @@ export function CloneDialog({ guest, onClose }: Props) {
   const [newid, setNewid] = useState("");
   const [name, setName] = useState("");
   const [chosen, setFull] = useState<boolean>();
-  const full = chosen ?? !template; // because the list of guests may arrive after the dialog has opened
+  // The default is derived on each render, because the list of guests may be updated after the dialog opens.
+  const full = chosen ?? !template;
   const [snapshot, setSnapshot] = useState("");
   const [storage, setStorage] = useState("");
   const [target, setTarget] = useState(guest.node);

@@ -1,4 +1,4 @@
-/** The actions for a guest, for the buttons and the tree's menu. Pure. */
+/** Lists the actions that a guest's buttons and the tree's menu offer. Pure. */
 
 import type { PowerAction } from "../api/actions";
 import { isHibernated, type Cluster, type Guest } from "../tree/model";
@@ -41,7 +41,7 @@ export function choicesFor(guest: Guest, cluster: Cluster): Choice[] {
   ];
 }
 
-/** Whether the user is asked to confirm the action. Other actions have their own dialogs. */
+/** Returns whether the action needs a simple confirmation. The others run at once or have their own dialogs. */
 export function needsWord(action: GuestAction): action is Exclude<PowerAction, "start" | "resume"> {
   return action !== "start" && action !== "resume" && action !== "migrate" && !isMore(action);
 }
@@ -52,7 +52,7 @@ export function isMore(action: GuestAction): action is MoreAction {
 
 const MORE: ReadonlySet<GuestAction> = new Set(["ha", "clone", "template", "remove"]);
 
-/** The actions that need another privilege than VM.PowerMgmt. */
+/** The privilege that each action needs. Actions that are not listed need VM.PowerMgmt. */
 const NEEDS: Partial<Record<GuestAction, string>> = {
   migrate: "VM.Migrate",
   ha: "Sys.Console",

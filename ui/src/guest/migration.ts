@@ -6,14 +6,16 @@ import type { Guest, Node } from "../tree/model";
 
 export interface Target {
   name: string;
-  /** Why the guest can't migrate there; undefined if it can. */
+  /** Why the guest can't migrate to this node; undefined if it can. */
   obstacle: string | undefined;
   freeMemory: number | undefined;
 }
 
 /**
- * Returns all other nodes, the possible targets first, and those sorted by free memory. `seen` has the nodes at the time when
- * the list was first shown, so that its order does not change with the use of memory.
+ * Returns all nodes except the guest's own. Possible targets come first, with the most free memory at the top.
+ *
+ * The order uses the memory figures in `seen`, the nodes as they were when the dialog opened. This keeps the list from reordering
+ * while the user looks at it.
  */
 export function targetsFor(
   guest: Guest,

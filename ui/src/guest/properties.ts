@@ -2,7 +2,7 @@
 
 export type Properties = Readonly<Record<string, string>>;
 
-/** Parses the properties in a text. A word without `=` is the value of `first`. */
+/** Parses a property string. A part without `=` is stored under the key that `first` names. */
 export function readProperties(text: string, first: string): Properties {
   const found: Record<string, string> = {};
   for (const part of text.split(",")) {
@@ -13,7 +13,7 @@ export function readProperties(text: string, first: string): Properties {
   return found;
 }
 
-/** Prints properties. `first` comes first and without its name. Undefined and empty ones are left out. */
+/** Builds a property string. It begins with the bare value of the property `first`. Other properties are left out if empty. */
 export function printProperties(properties: Readonly<Record<string, string | undefined>>, first: string): string {
   const rest = Object.entries(properties).filter(([key, value]) => key !== first && value !== undefined && value !== "");
   const head = properties[first];
@@ -40,7 +40,7 @@ export function printNic({ model, mac, options }: { model: string; mac: string; 
   return printProperties({ model: mac === "" ? model : `${model}=${mac}`, ...options }, "model");
 }
 
-/** Returns the first free key of a family: `scsi1` if there is only `scsi0`. */
+/** Returns the first unused key with a prefix. For example, it returns `scsi1` for `scsi` if only `scsi0` is taken. */
 export function freeKey(family: string, taken: Iterable<string>): string {
   const used = new Set(taken);
   let number = 0;

@@ -1,11 +1,11 @@
-/** Returns why an action for a guest is not possible: the cluster has no quorum, or the user lacks a privilege. */
+/** Explains why an action on a guest is not allowed: the cluster has no quorum, or the user lacks a privilege. */
 
 import { useRights } from "../api/rights";
 import type { Kind } from "../hardware/model";
 import { useText } from "../i18n/text";
 import type { Cluster } from "../tree/model";
 
-/** Returns the reason; undefined if the user has one of the privileges. */
+/** A function that returns why an action is refused, or undefined if it is allowed. Any one of the privileges is enough. */
 export type Refusal = (...privileges: string[]) => string | undefined;
 
 export function useRefusal(vmid: number, cluster: Cluster): Refusal {
@@ -13,12 +13,12 @@ export function useRefusal(vmid: number, cluster: Cluster): Refusal {
   const may = useRights();
   return (...privileges) => {
     if (!cluster.quorate) return t.quorum.actionRefused;
-    const path = privileges[0]?.startsWith("Sys.") ? "/" : `/vms/${vmid}`; // privileges on the system are granted on /
+    const path = privileges[0]?.startsWith("Sys.") ? "/" : `/vms/${vmid}`; // Sys.* privileges are checked on the path /.
     return may(path, ...privileges) ? undefined : t.rights.lacks(privileges[0] ?? "");
   };
 }
 
-/** Returns the privilege to change a device. */
+/** The privilege that is needed to change each kind of device. */
 const OF_KIND: Partial<Record<Kind, string>> = {
   memory: "VM.Config.Memory",
   cpu: "VM.Config.CPU",

@@ -1,4 +1,4 @@
-/** Datacenter → HA: whether it runs, the guests it manages, and its rules. */
+/** Datacenter → HA: the state of the HA daemons, the guests under HA, and the rules. */
 
 import { useEffect, useState } from "react";
 import { Alert, ClipboardCopy, Spinner } from "@patternfly/react-core";
@@ -56,7 +56,7 @@ export function HaTab({ cluster }: { cluster: Cluster }) {
   );
 }
 
-/** Quorum, the master, each node's agent, and how to switch on what does not run. */
+/** Shows the quorum, the HA master and each node's agent. If a daemon is not running, shows the command that enables it. */
 function Daemons({ ha }: { ha: Ha }) {
   const t = useText();
   const missing = missingDaemons(ha, t);
@@ -83,7 +83,7 @@ function Daemons({ ha }: { ha: Ha }) {
   );
 }
 
-/** The seconds since a moment, which count on while `counts`. */
+/** Returns the seconds that have passed since `since` (in ms). The value is updated every second while `counts` is true. */
 function usePassed(since: number, counts: boolean): number {
   const [now, setNow] = useState(since);
   useEffect(() => {
@@ -96,7 +96,7 @@ function usePassed(since: number, counts: boolean): number {
 
 interface ResourcesProps {
   ha: Ha;
-  /** when the server told it, in milliseconds */
+  /** When `ha` was received from the server, in milliseconds. */
   since: number;
   guests: readonly Guest[];
   refused: string | undefined;
@@ -139,5 +139,5 @@ function Resources({ ha, since, guests, refused, onOpen }: ResourcesProps) {
   );
 }
 
-/** States in the colours of others. */
+/** Maps HA states to the guest and node states whose colours they use. */
 const MOODS: Readonly<Record<string, string>> = { started: "running", error: "offline", fence: "offline", recovery: "unknown", freeze: "unknown" };

@@ -1,4 +1,4 @@
-/** What happens to the VMs of a node if it fails: of each node in a table, or of one in full. */
+/** Shows what would happen to a node's VMs if the node failed, as a table of all nodes or in detail for one node. */
 
 import { useOutlook, type GuestFate, type NodeOutlook } from "../api/ha";
 import { useText } from "../i18n/text";
@@ -7,7 +7,7 @@ import { hrefOf } from "../shell/route";
 import type { Guest } from "../tree/model";
 import { fateText, nameOf } from "./model";
 
-/** A row for each node; nothing for a node that is alone. */
+/** A table with a row for each node. Renders nothing if there is only one node. */
 export function OutlookTable({ guests }: { guests: readonly Guest[] }) {
   const t = useText();
   const rows = useOutlook().data ?? [];
@@ -47,7 +47,7 @@ export function OutlookTable({ guests }: { guests: readonly Guest[] }) {
 
 const SHOWN = 5;
 
-/** The first few in words, and how many more there are. */
+/** Lists what would happen to the first few guests, and says how many more there are. */
 function Fates({ fates, guests }: { fates: readonly GuestFate[]; guests: readonly Guest[] }) {
   const t = useText();
   const more = fates.length - SHOWN;
@@ -64,7 +64,7 @@ function Fates({ fates, guests }: { fates: readonly GuestFate[]; guests: readonl
   );
 }
 
-/** One node, with all its guests, and what a shutdown or a reboot means for them. */
+/** Shows what would happen to each guest if this node failed, and what a shutdown or reboot does to its HA guests. */
 export function OutlookOf({ node, guests }: { node: string; guests: readonly Guest[] }) {
   const t = useText();
   const rows = useOutlook().data ?? [];

@@ -1,4 +1,4 @@
-/** The HA rules in sentences; they are added, changed and removed here. */
+/** Lists the HA rules as sentences, with dialogs to add, change and remove them. */
 
 import { useState } from "react";
 import { Alert, FormGroup } from "@patternfly/react-core";
@@ -66,16 +66,17 @@ export function Rules({ cluster, refused }: { cluster: Cluster; refused: string 
 
 interface DialogProps {
   cluster: Cluster;
-  /** the resources that HA manages */
+  /** The ids of the resources that HA manages. */
   managed: readonly string[];
-  /** undefined to add one */
+  /** The rule to change; undefined to add one. */
   rule?: HaRule;
   onClose: () => void;
 }
 
 function RuleDialog({ cluster, managed, rule, onClose }: DialogProps) {
   const t = useText();
-  const [before] = useState(rule && readRule(rule)); // as it was then: only what differs from it is sent
+  // The rule as it was when the dialog opened. Only the differences from it are sent.
+  const [before] = useState(rule && readRule(rule));
   const [form, setForm] = useState(before ?? NEW_RULE);
   const { errors, attempt, ...state } = useAttempt("rule", "resources", "nodes", "comment");
   const guarded = useDigest(before && rulePath(before.name));
@@ -136,7 +137,7 @@ interface NodesProps {
   onChange: (chosen: RuleForm["nodes"]) => void;
 }
 
-/** The nodes of a rule, each chosen one with its priority. */
+/** The checkboxes for a rule's nodes, with a priority field for each selected node. */
 function Nodes({ names, chosen, error, onChange }: NodesProps) {
   const t = useText();
   const all = [...new Set([...names, ...Object.keys(chosen)])];

@@ -1,4 +1,4 @@
-/** A guest under HA: it is added, changed, or taken out. */
+/** The dialogs that add a guest to HA, change its HA settings, or remove it from HA. */
 
 import { useState } from "react";
 import { Alert, Spinner } from "@patternfly/react-core";
@@ -12,7 +12,7 @@ import { Act } from "../shell/parts";
 import type { Guest } from "../tree/model";
 import { nameOf, readSettings, REQUESTS, stateWord, type Request, type Settings } from "./model";
 
-/** What HA does with one guest, whether it manages it yet or not. */
+/** The HA dialog of one guest. It edits the guest's HA settings, or adds the guest if HA does not manage it yet. */
 export function GuestDialog({ guest, onClose }: { guest: Guest; onClose: () => void }) {
   const t = useText();
   const resources = useHaResources();
@@ -33,9 +33,9 @@ export function GuestDialog({ guest, onClose }: { guest: Guest; onClose: () => v
 }
 
 interface ResourceProps {
-  /** those it can be: one, or those to choose from */
+  /** The guests to choose from. The list may have only one. */
   guests: readonly Guest[];
-  /** as HA manages it so far; undefined to add one */
+  /** The guest's current HA settings; undefined to add a guest. */
   managed?: Settings | undefined;
   onRemove?: () => void;
   onClose: () => void;
@@ -43,7 +43,8 @@ interface ResourceProps {
 
 export function ResourceDialog({ onRemove, onClose, ...opened }: ResourceProps) {
   const t = useText();
-  const [{ guests, managed }] = useState(opened); // as they were then: only what differs from it is sent
+  // Keep the values from when the dialog opened. Only the differences from them are sent.
+  const [{ guests, managed }] = useState(opened);
   const [sid, setSid] = useState(managed?.sid ?? `vm:${guests[0]?.vmid ?? ""}`);
   const [request, setRequest] = useState(managed?.request ?? "started");
   const [maxRestart, setMaxRestart] = useState(String(managed?.maxRestart ?? 1));

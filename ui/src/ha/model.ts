@@ -1,35 +1,35 @@
-/** High availability as the page shows it: who runs it, what becomes of each guest, and the rules in words. Pure. */
+/** Converts the HA status for display: the state of the daemons and guests, and the rules as sentences. Pure. */
 
 import type { Failover, Fencing, GuestFate, HaResource, HaRow, HaRule } from "../api/ha";
 import type { Dictionary } from "../i18n/en";
 import { duration } from "../i18n/units";
 import type { Guest, Node } from "../tree/model";
 
-/** What an administrator can request for a guest. */
+/** The states that an administrator can request for a guest. */
 export const REQUESTS = ["started", "stopped", "disabled", "ignored"] as const;
 export type Request = (typeof REQUESTS)[number];
 
-/** A node's agent, the LRM; `missing` where none reports though the node is on. */
+/** A node's HA agent, the local resource manager (LRM). It is `missing` if the node is online but the agent doesn't report. */
 export interface Agent {
   node: string;
   state: "active" | "idle" | "maintenance" | "restart" | "shutdown" | "missing" | "offline";
 }
 
-/** What is configured of a guest under HA. */
+/** The HA settings of a guest. */
 export interface Settings {
   sid: string;
-  /** undefined while HA lets go of it */
+  /** The requested state; undefined while the guest is being removed from HA. */
   request: string | undefined;
   maxRestart: number;
   maxRelocate: number;
   comment: string;
 }
 
-/** A guest under HA, and how it is. */
+/** A guest under HA, with its settings and its current state. */
 export interface Managed extends Settings {
   node: string;
   state: string;
-  /** it would find no room if its node failed */
+  /** What the guest would lack on the other nodes if its own node failed, such as memory or a replica. */
   lacks: string | undefined;
   failover: Failover | undefined;
   fencing: Fencing | undefined;
@@ -38,7 +38,7 @@ export interface Managed extends Settings {
 
 export interface Ha {
   quorate: boolean;
-  /** the node whose CRM decides, and whether it reports */
+  /** The node that runs the active cluster resource manager (CRM), and whether that daemon is reporting. */
   master: { node: string; alive: boolean } | undefined;
   disarmed: boolean;
   agents: Agent[];
@@ -66,7 +66,7 @@ function readManaged(row: HaRow): Managed {
   return { ...readSettings(row, row.request_state), node: row.node ?? "", state: row.state ?? "", lacks: row["kvorum-lacks"], failover: row["kvorum-failover"], fencing: row["kvorum-fencing"], waits: row["kvorum-waits"] };
 }
 
-/** A row's settings; `enabled` is an older word for `started`. */
+/** Returns the HA settings in a row. The requested state `enabled` is an older name for `started`. */
 export function readSettings(row: HaRow | HaResource, request: string | undefined): Settings {
   return {
     sid: row.sid ?? "",
@@ -77,7 +77,7 @@ export function readSettings(row: HaRow | HaResource, request: string | undefine
   };
 }
 
-/** What threatens a guest that is as it was requested; undefined: nothing. */
+/** Returns a warning if the guest lacks what it needs for a failover, or has just failed over to a replica. */
 export function riskOf({ lacks, failover }: Managed, t: Dictionary): string | undefined {
   const { risks } = t.ha;
   if (failover) return risks.failover(failover.node, duration(failover.lost));
@@ -87,7 +87,7 @@ export function riskOf({ lacks, failover }: Managed, t: Dictionary): string | un
 
 const runs = ({ state }: Agent): boolean => state !== "missing" && state !== "offline";
 
-/** Which daemons are missing, in a sentence; undefined when all run. */
+/** Returns a sentence that names the missing HA daemons, or undefined if all are running. */
 export function missingDaemons(ha: Ha, t: Dictionary): string | undefined {
   if (!ha.agents.some(runs) && !ha.master?.alive) return t.ha.noDaemon;
   const without = ha.agents.filter(({ state }) => state === "missing").map(({ node }) => node);
@@ -97,7 +97,10 @@ export function missingDaemons(ha: Ha, t: Dictionary): string | undefined {
 
 const SETTLED = new Set(["started", "stopped", "disabled", "ignored"]);
 
-/** What a guest waits for; undefined when it is as it was requested. `passed`: seconds since the server said so. */
+/**
+ * Returns what a guest is waiting for, or undefined if it has reached its requested state. `passed` is the age of the server's
+ * answer in seconds.
+ */
 export function waitsFor(managed: Managed, ha: Ha, t: Dictionary, passed = 0): string | undefined {
   const { state, node, fencing } = managed;
   const { waits } = t.ha;
@@ -121,7 +124,7 @@ export function waitsFor(managed: Managed, ha: Ha, t: Dictionary, passed = 0): s
   return waits.task;
 }
 
-/** What the master says that a guest waits for, where its state alone does not tell it. */
+/** Returns the HA master's explanation of why a guest is waiting, if it gives one. */
 function toldWait({ node, waits }: Managed, t: Dictionary, passed: number): string | undefined {
   const { away, retry, causes } = t.ha.waits;
   if (waits?.cause === "away") return away(node);
@@ -130,13 +133,13 @@ function toldWait({ node, waits }: Managed, t: Dictionary, passed: number): stri
   return waits && Object.hasOwn(words, waits.cause) ? words[waits.cause] : undefined;
 }
 
-/** Whether a guest waits for its lost node until somebody says that the node is off. */
+/** Returns whether a guest can only be recovered after an administrator confirms that its unreachable node is off. */
 export function waitsForWord({ state, node, fencing }: Managed, ha: Ha): boolean {
   const isOffline = ha.agents.some((agent) => agent.node === node && agent.state === "offline");
   return Boolean(fencing?.unprotected) || (state === "freeze" && isOffline && !ha.disarmed);
 }
 
-/** What happens to a guest if its node fails, in words. */
+/** Returns a text that says what would happen to a guest if its node failed. */
 export function fateText({ target, cause = "" }: GuestFate, t: Dictionary): string {
   const causes: Readonly<Record<string, string>> = t.ha.outlook.causes;
   const why = Object.hasOwn(causes, cause) ? causes[cause] : cause;
@@ -144,22 +147,22 @@ export function fateText({ target, cause = "" }: GuestFate, t: Dictionary): stri
   return why ? `${where}: ${why}` : where;
 }
 
-/** A guest's HA state in the reader's language, where it has the word. */
+/** Returns the translation of an HA state, or the state itself if there is none. */
 export function stateWord(state: string, t: Dictionary): string {
   const words: Readonly<Record<string, string>> = t.ha.states;
   return Object.hasOwn(words, state) ? (words[state] ?? state) : state;
 }
 
-/** The VM's id in a resource's. */
+/** Returns the VM id in a resource id, such as 100 for `vm:100`. */
 export const vmidOf = (sid: string): number => Number(sid.slice(sid.indexOf(":") + 1));
 
-/** A resource as people know it: id and name. */
+/** Returns a resource's display name, such as "100 web". For an unknown guest, returns the resource id. */
 export function nameOf(sid: string, guests: readonly Guest[]): string {
   const guest = sid.startsWith("vm:") ? guests.find(({ vmid }) => vmid === vmidOf(sid)) : undefined;
   return guest ? `${guest.vmid} ${guest.name}` : sid;
 }
 
-/** A rule in a sentence. */
+/** Returns a sentence that describes a rule. */
 export function ruleText(rule: HaRule, guests: readonly Guest[], t: Dictionary): string {
   const who = words(rule.resources).map((sid) => nameOf(sid, guests)).join(", ");
   if (rule.type === "resource-affinity") return rule.affinity === "negative" ? t.ha.apart(who) : t.ha.together(who);
@@ -169,7 +172,7 @@ export function ruleText(rule: HaRule, guests: readonly Guest[], t: Dictionary):
   return rule.strict ? t.ha.only(who, where) : t.ha.preferred(who, where);
 }
 
-/** Nodes such as n1:2,n2:2,n3 in groups of one priority, the highest first. */
+/** Groups a list of nodes by priority, the highest first. For example, `n1:2,n2:2,n3` becomes `[[n1, n2], [n3]]`. */
 export function byPriority(nodes: string | undefined): string[][] {
   const groups = new Map<number, string[]>();
   for (const word of words(nodes)) {

@@ -1,19 +1,19 @@
-/** HA rules as the form has them, and as the API takes them. Pure. */
+/** Converts HA rules between their form and the API. Pure. */
 
 import type { HaRule } from "../api/ha";
 import type { Parameters } from "../api/client";
 import { words } from "./model";
 
-/** What a rule says. The first two are about nodes, the others about VMs that belong together or not. */
+/** The kinds of rules. The first two tie VMs to nodes. The last two keep VMs together or apart. */
 export const RULE_KINDS = ["preferred", "only", "together", "apart"] as const;
 export type RuleKind = (typeof RULE_KINDS)[number];
 
 export interface RuleForm {
   name: string;
   kind: RuleKind;
-  /** resources such as vm:100 */
+  /** Resource ids such as vm:100. */
   resources: readonly string[];
-  /** the priority of each chosen node */
+  /** The priority of each selected node. */
   nodes: Readonly<Record<string, string>>;
   active: boolean;
   comment: string;
@@ -23,7 +23,7 @@ export const NEW_RULE: RuleForm = { name: "", kind: "preferred", resources: [], 
 
 export const isAboutNodes = (kind: RuleKind): boolean => kind === "preferred" || kind === "only";
 
-/** The kinds that a rule can become: its type stays. */
+/** Returns the kinds to which an existing rule can be changed. Its type (node or resource affinity) must stay the same. */
 export function kindsLike(kind: RuleKind): RuleKind[] {
   return RULE_KINDS.filter((each) => isAboutNodes(each) === isAboutNodes(kind));
 }
@@ -41,13 +41,15 @@ export function readRule(rule: HaRule): RuleForm {
   };
 }
 
-/** Whether enough is chosen for a rule to mean something. */
+/**
+ * Returns whether the rule can be saved. It needs a name. A node rule also needs a VM and a node, and other rules need two VMs.
+ */
 export function isComplete({ name, kind, resources, nodes }: RuleForm): boolean {
   const enough = isAboutNodes(kind) ? resources.length > 0 && Object.keys(nodes).length > 0 : resources.length > 1;
   return name !== "" && enough;
 }
 
-/** The API's parameters; of a rule that is there already only what differs from it. */
+/** Returns the API parameters for the form. For an existing rule, it returns only the type and what differs from `before`. */
 export function printRule(form: RuleForm, before?: RuleForm): Parameters {
   const now = settingsOf(form);
   const then = before ? settingsOf(before) : { comment: "", disable: 0 };

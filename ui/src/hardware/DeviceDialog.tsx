@@ -1,4 +1,4 @@
-/** The dialogs for a guest's devices: one for each kind, and those that enlarge, attach, detach and remove. */
+/** The dialogs that add or edit each kind of device, and those that enlarge, attach, detach or remove one. */
 
 import { useState, type ReactNode } from "react";
 import { growDisk, setDevices, setOptions, type PendingRow, type Settings } from "../api/guest";
@@ -47,12 +47,14 @@ export function DeviceDialog({ guest, rows, wanted, onClose }: Props) {
 
 interface OfGuest {
   guest: Guest;
-  /** The device's present settings. */
+  /** The guest's settings, with pending changes applied. */
   now: Values;
   onClose: () => void;
 }
 
-/** A dialog that changes settings. With `task`, the change creates volumes, and its log is shown. */
+/**
+ * The props of a dialog that changes settings. Set `task` if the change creates volumes, so that it runs as a task with a log.
+ */
 interface FormProps extends OfGuest {
   title: string;
   settings: () => Settings;

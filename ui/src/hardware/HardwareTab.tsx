@@ -16,7 +16,7 @@ import { hasCloudInit, hasDialog, movable, partsOf, settingsThen, takenKeys, wai
 import { MoveDialog } from "./MoveDialog";
 
 const ADDED: readonly Kind[] = ["disk", "cd", "nic", "serial"];
-/** Devices that a guest can have only once, with their settings. */
+/** The devices that a guest can have only once, each with the key of its setting. */
 const SINGLE: readonly (readonly [Made, string])[] = [
   ["efi", "efidisk0"],
   ["tpm", "tpmstate0"],
@@ -82,7 +82,7 @@ interface RowProps {
   /** Whether nothing can be changed, as for a template. */
   fixed: boolean;
   onAsk: (wanted: Wanted) => void;
-  /** Moves the disk to another storage, or with `away` to another guest. */
+  /** Opens the dialog that moves the disk to another storage or, if `away` is true, to another guest. */
   onMove: (away: boolean) => void;
   onRevert: () => void;
 }

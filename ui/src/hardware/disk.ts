@@ -1,12 +1,12 @@
-/** A disk as the dialogs and the wizard edit it, and its setting. Pure. */
+/** Converts a disk between its setting and the form that the dialogs and the wizard edit. Pure. */
 
 import type { StorageRow } from "../api/guest";
 import { printProperties, readProperties } from "../guest/properties";
 
-/** The kinds of storages that keep disks as files. There, only qcow2 has snapshots. */
+/** The storage types that keep disks as files. On these storages, only qcow2 disks support snapshots. */
 const OF_FILES: ReadonlySet<string> = new Set(["dir", "nfs", "cifs", "cephfs", "glusterfs"]);
 
-/** Returns the default format of a new disk. It is empty where the storage's own format has snapshots. */
+/** Returns the default format of a new disk: qcow2 on file storages, and "" (the storage's own format) on all others. */
 export function formatOn(storage: string, rows: readonly StorageRow[] | undefined): string {
   const type = rows?.find((row) => row.storage === storage)?.type;
   return type !== undefined && OF_FILES.has(type) ? "qcow2" : "";
@@ -17,7 +17,7 @@ export interface DiskForm {
   file: string;
   storage: string;
   gib: string;
-  /** The image to copy into a new disk; empty for an empty disk. */
+  /** The image to import into a new disk; empty for a blank disk. */
   image?: string;
   format: string;
   options: Record<string, string | undefined>;

@@ -190,7 +190,7 @@ interface ImportProps {
   /** A prefix for the ids of the fields, if there are several. */
   prefix?: string;
   label?: string;
-  /** The label for no choice. */
+  /** The label of the option that selects no image. */
   none?: string;
   value: string;
   onChange: (volume: string) => void;

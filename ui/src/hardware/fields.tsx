@@ -35,7 +35,7 @@ export function MemoryFields({ memory, balloon, errors, onMemory, onBalloon }: M
   );
 }
 
-/** Returns the changes to `settings` for this memory. An empty minimum is deleted. */
+/** Returns the parameters that set the memory size and its minimum (`balloon`). An empty minimum deletes that setting. */
 export function memorySettings(memory: string, balloon: string, settings: Values): Settings {
   if (balloon !== "") return { memory, balloon };
   return "balloon" in settings ? { memory, delete: "balloon" } : { memory };
@@ -88,7 +88,7 @@ export function CpuFields({ node, cpu, onChange, errors }: CpuProps) {
 
 const STANDARD: Readonly<Record<string, string>> = { sockets: "1", cores: "1" };
 
-/** Returns the changes to `settings` for these processors. */
+/** Returns the parameters for the CPU settings that differ from `settings`. An emptied field deletes its setting. */
 export function cpuSettings({ sockets, cores, type, limit }: CpuForm, settings: Values): Settings {
   const given = { sockets, cores, cpu: type, cpulimit: limit };
   const kept = Object.entries(given).filter(([key, value]) => value !== "" && value !== (settings[key] ?? STANDARD[key]));
@@ -160,7 +160,7 @@ interface SimpleProps {
   error?: string | undefined;
 }
 
-/** Selects one of several words for a setting. */
+/** A dropdown for a setting with a fixed list of values, such as `bios` or `vga`. */
 export function SimpleField({ node, name, value, onChange, error }: SimpleProps) {
   const t = useText();
   const machines = useMachines(node).data ?? [];

@@ -1,4 +1,4 @@
-/** A guest's hardware as rows: each device now, and after the next start. Pure. */
+/** Turns a guest's settings into one row for each device, with its values now and after the next start. Pure. */
 
 import type { PendingRow } from "../api/guest";
 
@@ -47,7 +47,7 @@ const CLOUD_INIT = /cloudinit/;
 const OTHER = /^(efidisk|tpmstate|usb|hostpci|rng|audio|virtiofs|parallel|numa)\d+$/;
 const ORDER: readonly Kind[] = ["cd", "cloudinit", "disk", "nic", "serial", "other", "unused"];
 
-/** Returns the rows in their order. */
+/** Returns the rows of the hardware table in display order. */
 export function partsOf(rows: readonly PendingRow[]): Part[] {
   const fixed = FIXED.map(([kind, ...keys]) => {
     const own = rows.filter(({ key }) => keys.includes(key));
@@ -70,22 +70,22 @@ export function settingsThen(rows: readonly PendingRow[]): Values {
   return values(rows, "then");
 }
 
-/** Whether a device will be different after the next start. */
+/** Returns whether a device has changes that take effect at the next start. */
 export function waits(part: Part): boolean {
   return part.waiting.length > 0;
 }
 
-/** Whether a device can be edited. Others can only be removed. */
+/** Returns whether this kind of device has a dialog for editing it. */
 export function hasDialog(kind: Kind): boolean {
   return kind !== "other" && kind !== "cloudinit" && kind !== "serial" && kind !== "unused";
 }
 
-/** Whether a device's volume can be moved to another storage: disks, EFI disks and TPM states. */
+/** Returns whether a device's volume can be moved to another storage. This is true of disks, EFI disks and TPM states. */
 export function movable(part: Part): boolean {
   return part.kind === "disk" || /^(efidisk|tpmstate)0$/.test(part.key);
 }
 
-/** Whether the guest has a cloud-init drive. */
+/** Returns whether the guest has a cloud-init drive. */
 export function hasCloudInit(rows: readonly PendingRow[]): boolean {
   return rows.some((row) => kindOf(row) === "cloudinit");
 }

@@ -1,4 +1,4 @@
-/** The dictionary in use, for sentences that are made outside of components. */
+/** Holds the dictionary of the current language, for code that builds messages outside of React components. */
 
 import { en, type Dictionary } from "./en";
 

@@ -1,7 +1,7 @@
 import type { Shape } from "./en";
 import type { enCluster } from "./enCluster";
 
-/** German words of Datacenter, Cluster and its dialogs. */
+/** Datacenter → Cluster and its dialogs, in German. */
 export const deCluster: Shape<typeof enCluster> = {
   cluster: {
     title: "Cluster-Information",

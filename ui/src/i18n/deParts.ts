@@ -1,7 +1,7 @@
 import type { Shape } from "./en";
 import type { enParts } from "./enParts";
 
-/** Further parts of a VM, moves of disks, cloud-init, in German. */
+/** Special devices, disk moves and cloud-init, in German. */
 export const deParts: Shape<typeof enParts> = {
   parts: {
     kinds: {

@@ -9,7 +9,7 @@ import { enRealms } from "./enRealms";
 import { enStorage } from "./enStorage";
 import { enTrouble } from "./enTrouble";
 
-/** English, and the shape that every other language must have. */
+/** The English texts. They also define the keys that every other language must have. */
 export const en = {
   product: "Kvorum",
   datacenter: "Datacenter",
@@ -411,5 +411,5 @@ export type Shape<T> = {
       : Shape<T[K]>;
 };
 
-/** What a language must say. A key that is missing or has other parameters does not compile. */
+/** The type of a language's texts. A missing key, or a text with different parameters, is a compile error. */
 export type Dictionary = Shape<typeof en>;

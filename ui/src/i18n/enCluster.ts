@@ -1,6 +1,6 @@
-/** English words of Datacenter, Cluster and its dialogs. */
+/** Datacenter → Cluster and its dialogs, in English. */
 
-/** What a caution about the cluster's shape may name. */
+/** The values that a warning about the cluster's votes can mention. */
 export interface CautionFacts {
   node: string;
   votes: number;

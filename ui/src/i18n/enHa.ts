@@ -1,4 +1,4 @@
-/** High availability: Datacenter, HA, and a guest's dialog. */
+/** Datacenter → HA and a guest's HA dialog, in English. */
 export const enHa = {
   ha: {
     title: "High availability",

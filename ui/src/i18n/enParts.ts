@@ -1,4 +1,4 @@
-/** Further parts of a guest, disks that move, cloud-init. */
+/** Special devices, disk moves and cloud-init, in English. */
 export const enParts = {
   parts: {
     kinds: {

@@ -1,4 +1,4 @@
-/** Which language the page speaks: the visitor's choice, else the browser's, else English. */
+/** Selects the page's language. The user's choice comes first, then the browser's language, then English. */
 
 import { createContext, useContext, useLayoutEffect, useMemo, useState, type ReactNode } from "react";
 import { de } from "./de";
@@ -21,7 +21,7 @@ interface Choice {
 
 const Text = createContext<Choice | null>(null);
 
-/** Gives the page below it a language. */
+/** Provides the selected language to its children. */
 export function TextProvider({ children }: { children: ReactNode }) {
   const [language, setLanguage] = useState<Language>(initialLanguage);
   useLayoutEffect(() => {
@@ -42,12 +42,12 @@ export function TextProvider({ children }: { children: ReactNode }) {
   return <Text value={choice}>{children}</Text>;
 }
 
-/** The dictionary of the chosen language. */
+/** Returns the dictionary of the selected language. */
 export function useText(): Dictionary {
   return useLanguage().t;
 }
 
-/** The chosen language, and how to choose another. */
+/** Returns the selected language, its dictionary, and the function that changes the language. */
 export function useLanguage(): Choice {
   const choice = useContext(Text);
   if (!choice) throw new Error("no TextProvider stands above this component");

@@ -1,10 +1,10 @@
-/** Numbers as people read them. */
+/** Formats sizes, percentages and times for display. */
 
 import type { Language } from "./text";
 
 const BINARY = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 
-/** 1610612736 -> "1.5 GiB" (three digits at most). */
+/** Formats a number of bytes with about three significant digits: 1610612736 becomes "1.5 GiB". */
 export function bytes(count: number, language: Language): string {
   let value = count;
   let unit = 0;
@@ -16,17 +16,17 @@ export function bytes(count: number, language: Language): string {
   return `${value.toLocaleString(language, { maximumFractionDigits: digits })} ${BINARY[unit] ?? ""}`;
 }
 
-/** 1.5 -> "1.50" with two digits after the point, which is a comma in German. */
+/** Formats a number with `digits` decimal places. With two, 1.5 becomes "1.50" in English and "1,50" in German. */
 export function decimal(value: number, digits: number, language: Language): string {
   return value.toLocaleString(language, { minimumFractionDigits: digits, maximumFractionDigits: digits });
 }
 
-/** 0.1234 -> "12.3 %". */
+/** Formats a fraction as a percentage, with one decimal place below 10 %: 0.034 becomes "3.4 %", and 0.1234 becomes "12 %". */
 export function percent(share: number, language: Language): string {
   return `${(share * 100).toLocaleString(language, { maximumFractionDigits: share < 0.1 ? 1 : 0 })} %`;
 }
 
-/** Seconds as "3d 4h", "4h 05m", "5m 06s" or "6s": the two largest units. */
+/** Formats a number of seconds in its two largest units: "3d 4h", "4h 05m", "5m 06s" or "6s". */
 export function duration(seconds: number): string {
   const whole = Math.max(0, Math.floor(seconds));
   const [days, hours] = [Math.floor(whole / 86400), Math.floor(whole / 3600) % 24];
@@ -36,7 +36,7 @@ export function duration(seconds: number): string {
   return minutes > 0 ? `${minutes}m ${two(rest)}s` : `${rest}s`;
 }
 
-/** Unix seconds as the time of day today, with the date otherwise. */
+/** Formats Unix seconds as a time of day. The date is added unless it is today. */
 export function moment(seconds: number, language: Language, now: Date): string {
   const when = new Date(seconds * 1000);
   const time = when.toLocaleTimeString(language, { hour: "2-digit", minute: "2-digit", second: "2-digit" });

@@ -61,7 +61,7 @@ interface PendingProps {
   onApply: () => void;
 }
 
-/** The pending changes, with buttons to apply or revert them. Afterwards, it shows the result. */
+/** Shows the pending changes as a diff, with buttons to apply or revert them. */
 function Pending({ node, changes, allowed, onApply }: PendingProps) {
   const t = useText();
   const { attempt, failure, working } = useAttempt();
@@ -178,7 +178,7 @@ function Remove({ node, iface, onClose }: { node: string; iface: string; onClose
   );
 }
 
-/** Applies the changes, and confirms to the node that this page can reach it, until the task has ended. */
+/** The dialog that applies the changes. Until the task ends, it keeps telling the node that this page can still reach it. */
 function Apply({ node, onClose }: { node: string; onClose: () => void }) {
   const t = useText();
   const { follow } = useTaskFocus();

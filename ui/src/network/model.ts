@@ -1,4 +1,4 @@
-/** A node's interfaces: the texts for the table, and the parameters that a form sends. Pure. */
+/** Converts a node's interfaces to texts for the table, and converts between their form and the API. Pure. */
 
 import type { Parameters } from "../api/client";
 import type { InterfaceRow } from "../api/network";
@@ -17,7 +17,7 @@ export const BOND_MODES = [
 ] as const;
 export const HASHES = ["layer2", "layer2+3", "layer3+4"] as const;
 
-/** The content of the form, all as texts. */
+/** The values in the form. Numbers are kept as strings. */
 export interface InterfaceForm {
   iface: string;
   type: string;
@@ -75,7 +75,7 @@ export function formOf(row: InterfaceRow): InterfaceForm {
     ...(texts as unknown as InterfaceForm),
     iface: row.iface,
     type: row.type,
-    // The kernel's default MTU is not a setting.
+    // An MTU of 1500 is the kernel's default, so the field stays empty.
     mtu: row.type === "unknown" || row.mtu === 1500 ? "" : text("mtu"),
     autostart: isOn(row.autostart),
     bridge_vlan_aware: isOn(row.bridge_vlan_aware),
@@ -111,7 +111,7 @@ function settings(form: InterfaceForm): Record<string, string | number> {
   return { type: form.type, ...(Object.fromEntries([...texts, ...lists, ...flags]) as Record<string, string | number>) };
 }
 
-/** Returns the devices that the interface is based on, and other properties. */
+/** Returns what an interface is built from: a bridge's ports, a bond's slaves and mode, or a VLAN's device and tag. */
 export function madeOf(row: InterfaceRow): string {
   if (row.type === "bond") return [row.slaves, row.bond_mode].filter(Boolean).join(" · ");
   if (row.type === "vlan") {
@@ -121,7 +121,7 @@ export function madeOf(row: InterfaceRow): string {
   return row.bridge_ports ?? "";
 }
 
-/** Returns the addresses, and how the interface gets them if they are not static. */
+/** Returns an interface's IPv4 and IPv6 addresses. For a dynamic address, it returns the method, such as `dhcp`. */
 export function addressesOf(row: InterfaceRow): string[] {
   const four = row.cidr ?? (row.method && !["manual", "static"].includes(row.method) ? row.method : undefined);
   const six = row.cidr6 ?? (row.method6 && !["manual", "static"].includes(row.method6) ? `IPv6 ${row.method6}` : undefined);
@@ -130,7 +130,7 @@ export function addressesOf(row: InterfaceRow): string[] {
 
 export type Tone = "added" | "gone" | "place" | "same";
 
-/** Returns the lines of a diff, without the two names of the files. */
+/** Returns the lines of a diff, without the `---` and `+++` header lines. */
 export function diffLines(changes: string): { text: string; tone: Tone }[] {
   return changes
     .split("\n")

@@ -1,4 +1,4 @@
-/** Adds or changes a matcher, which selects notifications for targets. */
+/** Adds or changes a matcher, a rule that routes notifications to targets. */
 
 import { useState } from "react";
 import { FormGroup } from "@patternfly/react-core";
@@ -11,7 +11,7 @@ import { Field, Help, useAttempt } from "../shell/form";
 import { SEVERITIES } from "./model";
 
 interface Props {
-  /** The matcher when the dialog was opened; undefined to add one. */
+  /** The matcher to change; undefined to add one. */
   before?: MatcherRow | undefined;
   targets: readonly TargetRow[];
   onClose: () => void;

@@ -170,7 +170,7 @@ interface RemoveProps {
   onClose: () => void;
 }
 
-/** Removes an entry. A built-in one returns to its original settings. */
+/** The dialog that removes a target or matcher. A built-in one is reset to its original settings instead. */
 function Remove({ row: { name, origin }, remove, onClose }: RemoveProps) {
   const { notifications: t } = useText();
   const { failure, working, attempt } = useAttempt();

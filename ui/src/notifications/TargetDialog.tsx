@@ -11,7 +11,7 @@ import { Field, Help, useAttempt } from "../shell/form";
 import { AREAS, FIELDS, MODES, readForm, TYPES, writeForm, type TargetForm } from "./model";
 
 interface Props {
-  /** The target when the dialog was opened; undefined to add one. */
+  /** The target to change; undefined to add one. */
   before?: { type: TargetType; settings: TargetSettings } | undefined;
   onClose: () => void;
 }

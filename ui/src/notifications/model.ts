@@ -7,7 +7,7 @@ export const TYPES: readonly TargetType[] = ["smtp", "sendmail", "gotify", "webh
 export const MODES = ["tls", "starttls", "insecure"] as const;
 export const SEVERITIES = ["info", "notice", "warning", "error", "unknown"] as const;
 
-/** The texts in the fields, by the API's names. */
+/** The text of each field, by the name of its API parameter. */
 export type TargetForm = Readonly<Record<string, string>>;
 
 /** The fields of each type, in their order. */
@@ -21,7 +21,7 @@ const LISTS = new Set(["mailto", "mailto-user"]);
 /** Fields with one value per line. */
 export const AREAS: ReadonlySet<string> = new Set(["header", "body", "secret"]);
 
-/** Returns a target's settings as texts. They have no secrets, because the API never returns these. */
+/** Returns a target's settings as texts for the form. Secrets are missing, because the API never returns them. */
 export function readForm(settings: TargetSettings | undefined): TargetForm {
   const found: Record<string, string> = {};
   for (const [key, value] of Object.entries(settings ?? {})) {
@@ -48,14 +48,17 @@ export function writeForm(type: TargetType, form: TargetForm, isNew: boolean): P
   return gone.length > 0 ? { ...wanted, delete: gone.join(",") } : wanted;
 }
 
-/** Returns a matcher's rules in one line. */
+/** Returns all of a matcher's rules as one list. */
 export function rulesOf(matcher: MatcherRow): readonly string[] {
   return [...(matcher["match-severity"] ?? []), ...(matcher["match-field"] ?? []), ...(matcher["match-calendar"] ?? [])];
 }
 
 const MARK = { header: ":", secret: "=" };
 
-/** Parses a header `NAME: VALUE` or a secret `NAME=VALUE`. A secret without a value keeps its present one. */
+/**
+ * Formats a header as `NAME: VALUE`, or a secret as `NAME=VALUE`, for the form. A stored secret appears as `NAME` alone, and
+ * saving it that way keeps its value.
+ */
 function printPair(text: string, key: "header" | "secret"): string {
   const [, name = "", value] = /^name=([^,]*)(?:,value=(.*))?$/.exec(text) ?? [];
   return value === undefined ? name : `${name}${MARK[key]}${key === "header" ? " " : ""}${decode(value)}`;
@@ -73,6 +76,6 @@ function decode(text: string): string {
   try {
     return new TextDecoder().decode(Uint8Array.from(atob(text), (character) => character.charCodeAt(0)));
   } catch {
-    return text; // The value was written by hand, without base64.
+    return text; // The value is not base64, so it was probably written by hand.
   }
 }

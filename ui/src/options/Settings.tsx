@@ -4,7 +4,7 @@ import type { ReactNode } from "react";
 import { Button } from "@patternfly/react-core";
 import { useText } from "../i18n/text";
 
-/** The columns' heads are only for screen readers. */
+/** The table. Its column headers are only for screen readers. */
 export function Settings({ children }: { children: ReactNode }) {
   const t = useText();
   return (

@@ -5,7 +5,7 @@ export type OptionKind = "text" | "flag" | "choice" | "boot" | "notes";
 export interface OptionRow {
   key: string;
   kind: OptionKind;
-  /** The value of a flag that is not set. */
+  /** The default value of a flag. */
   standard?: "0" | "1";
   words?: readonly string[];
 }
@@ -33,7 +33,7 @@ export const OPTIONS = [
 
 export type OptionKey = (typeof OPTIONS)[number]["key"];
 
-/** Whether a flag is on. The value of `agent` has more options after the flag. */
+/** Returns whether a flag is on. Options that follow the flag, as in the setting `agent`, are ignored. */
 export function isOn(value: string | undefined, standard: string | undefined): boolean {
   const word = (value ?? standard ?? "0").replace(/^enabled=/, "").split(",")[0];
   return word === "1" || word === "on" || word === "yes" || word === "true";
@@ -47,7 +47,7 @@ export function turned(value: string | undefined, on: boolean): string {
 
 const BOOTABLE = /^(ide|sata|scsi|virtio|net)\d+$/;
 
-/** Returns the devices that a guest can boot from, and whether each is in the boot order. Those come first. */
+/** Returns all bootable devices. The devices in the boot order come first, and have `on` set. */
 export function bootDevices(settings: Readonly<Record<string, string>>): { key: string; on: boolean }[] {
   const all = Object.keys(settings)
     .filter((key) => BOOTABLE.test(key))
@@ -58,14 +58,14 @@ export function bootDevices(settings: Readonly<Record<string, string>>): { key: 
   return [...order.map((key) => ({ key, on: true })), ...others.map((key) => ({ key, on: false }))];
 }
 
-/** Returns the devices that a guest without the setting `boot` boots from: its first disk, its CD drives, its first network card. */
+/** Returns the default boot order: the first disk, all CD drives, and the first network card. */
 function standardOrder(all: readonly string[], settings: Readonly<Record<string, string>>): string[] {
   const isCd = (key: string) => settings[key]?.includes("media=cdrom") ?? false;
   const drives = all.filter((key) => !key.startsWith("net"));
   return [drives.find((key) => !isCd(key)), ...drives.filter(isCd), all.find((key) => key.startsWith("net"))].filter((key) => key !== undefined);
 }
 
-/** Returns the setting `boot` for an order. */
+/** Returns the value of the setting `boot` for these devices. */
 export function bootOrder(devices: readonly { key: string; on: boolean }[]): string {
   return `order=${devices.filter(({ on }) => on).map(({ key }) => key).join(";")}`;
 }

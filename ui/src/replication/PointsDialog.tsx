@@ -1,4 +1,4 @@
-/** The restore points of a replication job. The guest can return to one, or one can be tested in a new VM. */
+/** Lists a replication job's restore points. The user can roll the guest back to a point, or test a point in a new VM. */
 
 import { useState } from "react";
 import { Button } from "@patternfly/react-core";

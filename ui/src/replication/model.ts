@@ -7,7 +7,7 @@ const GRACE_S = 30;
 
 export type JobState = "removing" | "disabled" | "running" | "failed" | "overdue" | "ok" | "waiting";
 
-/** `now` is in Unix seconds. */
+/** Returns the state of a job. `now` is in Unix seconds. */
 export function stateOf(row: ReplicationRow, now: number): JobState {
   if (row.remove_job !== undefined) return "removing";
   if (row.disable) return "disabled";
@@ -17,7 +17,7 @@ export function stateOf(row: ReplicationRow, now: number): JobState {
   return row.last_sync ? "ok" : "waiting";
 }
 
-/** Returns the id for a guest's next job, with its first free number. */
+/** Returns the id for a guest's new job, `VMID-N`, with the lowest unused N. */
 export function nextId(vmid: number, rows: readonly ReplicationRow[]): string {
   const taken = new Set(rows.map(({ id }) => id));
   let number = 0;

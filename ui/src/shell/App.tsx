@@ -1,4 +1,4 @@
-/** The whole page: the login, or the view that the address names. */
+/** The whole page: the login form, or the view that the URL selects. */
 
 import { useEffect } from "react";
 import { Spinner } from "@patternfly/react-core";

@@ -1,4 +1,4 @@
-/** Messages for the whole page: no answer from the server, no quorum. */
+/** The banners above every view. They warn if the server doesn't answer, a proxy buffers events, or quorum is lost. */
 
 import { Alert } from "@patternfly/react-core";
 import { ApiError } from "../api/client";

@@ -1,11 +1,11 @@
-/** Shows an error message in place of a part of the page that fails, and offers to reload. The rest of the page keeps working. */
+/** If a part of the page crashes, shows an error message and a reload button in its place. The rest keeps working. */
 
 import { Component, useState, type ReactNode } from "react";
 import { Alert, Button, Modal, ModalBody, ModalFooter, ModalHeader } from "@patternfly/react-core";
 import { words } from "../i18n/current";
 import { useText } from "../i18n/text";
 
-/** The code of a part of the page could not be loaded. */
+/** The error that is thrown when the code for a part of the page could not be loaded. */
 export class NotLoaded extends Error {
   constructor() {
     super(`${words().broken.notLoaded} ${words().broken.notLoadedText}`);
@@ -15,7 +15,7 @@ export class NotLoaded extends Error {
 interface Props {
   /** Set if the part is a dialog. The message is then a dialog, too. */
   onClose?: (() => void) | undefined;
-  /** Identifies the content. Another value ends the error message. */
+  /** Identifies the content. When the value changes, the error is cleared. */
   place?: string;
   children: ReactNode;
 }
@@ -70,7 +70,7 @@ function Failed({ error, onClose }: { error: unknown; onClose: Props["onClose"] 
   );
 }
 
-/** Reloads the page if the server answers. Otherwise, the browser would replace the page by its own error. */
+/** Reloads the page, but only if the server answers. A failed reload would leave the user on the browser's error page. */
 async function reload(): Promise<void> {
   const answer = await fetch(location.pathname, { cache: "no-store", signal: AbortSignal.timeout(5000) });
   if (!answer.ok) throw new Error(answer.statusText);

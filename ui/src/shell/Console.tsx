@@ -95,7 +95,7 @@ function Place({ route, cluster }: { route: Route; cluster: Cluster }) {
   );
 }
 
-/** The part after # is the route, so the skip link has to move the focus itself. */
+/** Moves the focus to the main content. The skip link can't use a normal anchor, because the URL's fragment is the route. */
 function skipToContent(event: React.MouseEvent): void {
   event.preventDefault();
   document.getElementById("main")?.focus();

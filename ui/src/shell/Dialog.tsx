@@ -8,7 +8,7 @@ import { Failure, isUnread, type Attempt } from "./form";
 interface Props {
   title: string;
   attempt: Pick<Attempt, "failure" | "working">;
-  /** The label of the submit button. Without it, there is only "Close". */
+  /** The label of the submit button. If it is omitted, the dialog has only a "Close" button. */
   submit?: string;
   ready?: boolean;
   danger?: boolean;

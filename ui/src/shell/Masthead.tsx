@@ -47,7 +47,7 @@ export function Masthead({ user, cluster, treeOpen, onToggleTree }: Props) {
   );
 }
 
-/** Creates a VM on the node that the page shows, or else on the node that serves the page. */
+/** The button that opens the VM wizard. It preselects the node being viewed, or else the node that serves the page. */
 function Create({ cluster }: { cluster: Cluster }) {
   const t = useText();
   const route = useRoute();

@@ -1,4 +1,4 @@
-/** A small menu behind a button. The button has a label, or three dots with a name for screen readers. */
+/** A small dropdown menu. Its button shows either a label, or three dots with a name for screen readers. */
 
 import { useState, type ReactNode } from "react";
 import { Dropdown, DropdownList, MenuToggle } from "@patternfly/react-core";
@@ -8,7 +8,7 @@ interface MenuProps {
   label: string;
   look?: "default" | "secondary" | "dots";
   isDisabled?: boolean;
-  /** Where the menu is added to the page: beside its button, or at the end of the body. */
+  /** If true, the menu is placed next to its button in the DOM, instead of at the end of the body. */
   isInline?: boolean;
   /** The items of the menu. */
   children: ReactNode;

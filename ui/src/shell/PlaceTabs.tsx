@@ -1,4 +1,4 @@
-/** The tabs of a view, as links with their own addresses. */
+/** The tabs of a view. Each tab is a link with its own URL. */
 
 import { useEffect, useRef } from "react";
 import { Tab, Tabs, TabsComponent, TabTitleText } from "@patternfly/react-core";
@@ -6,7 +6,7 @@ import { useText } from "../i18n/text";
 import { useRights } from "../api/rights";
 import { hrefOf, TABS, type Route, type Tab as TabName } from "./route";
 
-/** The privileges without which a tab would be empty. */
+/** The privilege that each tab needs to show anything. Users who lack it don't see the tab. */
 const NEEDS: Partial<Record<TabName, string>> = {
   cluster: "Sys.Audit",
   backups: "Sys.Audit",
@@ -30,7 +30,7 @@ export function PlaceTabs({ route }: { route: Exclude<Route, { view: "storage" }
   useEffect(() => {
     const list = frame.current?.querySelector("[role=tablist]");
     if (!list) return;
-    // Observed, because the list shrinks when its scroll buttons appear.
+    // Watch the list's size, because the list shrinks when its scroll buttons appear.
     const observer = new ResizeObserver(() => showActive(list));
     observer.observe(list);
     return () => observer.disconnect();
@@ -59,7 +59,7 @@ function showActive(list: Element): void {
   list.scrollLeft += Math.min(0, tab.left - view.left) + Math.max(0, tab.right - view.right);
 }
 
-/** Returns the path for which rights on a view's object are granted. */
+/** Returns the permission path of the datacenter, node or guest that a view shows. */
 function pathOf(route: Exclude<Route, { view: "storage" }>): string {
   if (route.view === "datacenter") return "/";
   return route.view === "node" ? `/nodes/${route.node}` : `/vms/${route.vmid}`;

@@ -1,4 +1,4 @@
-/** A text as a QR code. It is dark on white in every theme, as cameras need it. */
+/** Renders a text as a QR code. It is black on white in every theme, so that cameras can read it. */
 
 import qrcode from "qrcode-generator";
 

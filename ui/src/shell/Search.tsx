@@ -1,4 +1,4 @@
-/** Finds a guest by id, name, node or tag. The key "/" jumps here from anywhere. */
+/** The search box, which finds guests by id, name, node or tag. Pressing "/" moves the focus to it. */
 
 import { useEffect, useRef, useState } from "react";
 import SearchIcon from "@patternfly/react-icons/dist/esm/icons/search-icon";

@@ -1,9 +1,9 @@
-/** A table of objects. The last column has the buttons of each. */
+/** A table with one row for each object, and the row's buttons in the last column. */
 
 import type { CSSProperties, ReactNode } from "react";
 import { useText } from "../i18n/text";
 
-/** The head of a column. It may have a class, such as `kv-wide` for columns that phones don't show. */
+/** A column's header. It may have a class, such as `kv-wide` for columns that are hidden on phones. */
 export type Column = string | { name: string; className: string };
 
 interface Props {
@@ -41,5 +41,5 @@ export function Table({ columns, look = "", children }: Props) {
   );
 }
 
-/** Returns the head of a column that only wide screens show. */
+/** Returns the header for a column that only wide screens show. */
 export const wide = (name: string): Column => ({ name, className: "kv-wide" });

@@ -15,7 +15,7 @@ import { LANGUAGES, useLanguage, type Language } from "../i18n/text";
 import { laterDialog } from "./later";
 import { useTheme } from "./theme";
 
-/** Loaded when it is first opened, because few visits need it. */
+/** The dialog is loaded lazily, because most sessions never open it. */
 const AccountDialog = laterDialog(async () => (await import("../account/AccountDialog")).AccountDialog);
 
 export function UserMenu({ user }: { user: string }) {

@@ -1,4 +1,4 @@
-/** More fields for forms: choices, switches, storages. Each shows the server's error for its parameter. */
+/** Dropdowns and checkboxes for forms. A dropdown can show the server's error for its parameter. */
 
 import type { ReactNode } from "react";
 import { Checkbox, FormGroup, FormSelect, FormSelectOption } from "@patternfly/react-core";
@@ -20,7 +20,7 @@ interface SelectProps {
   isDisabled?: boolean;
 }
 
-/** Also shows a value that is none of the options, because it comes from the configuration. */
+/** A dropdown. If the configured value is not among the options, it is added to them. */
 export function SelectField({ id, label, value, options, onChange, hint, error, isDisabled = false }: SelectProps) {
   const known = options.some((option) => option.value === value);
   const shown = known ? options : [{ value, label: value }, ...options];

@@ -1,4 +1,7 @@
-/** Components for the forms in dialogs. Each field shows the server's error for its parameter, and one message shows the rest. */
+/**
+ * Components for the forms in dialogs. Each field shows the server's error for its parameter. All other errors appear together in
+ * one alert.
+ */
 
 import { useState, type ReactNode } from "react";
 import {
@@ -15,7 +18,7 @@ import { useText } from "../i18n/text";
 import { read, type Holds } from "./reading";
 
 export interface Attempt {
-  /** The error message, except the parts that fields show. */
+  /** The error message, without the errors that are shown at their fields. */
   failure: string | undefined;
   /** The server's errors for single parameters. */
   errors: Readonly<Record<string, string>>;
@@ -23,7 +26,10 @@ export interface Attempt {
   attempt: (act: () => Promise<void>) => Promise<boolean>;
 }
 
-/** Runs an action and keeps its error. `fields` are the parameters whose fields show their own errors. */
+/**
+ * Returns `attempt`, which runs an action and records its error. `fields` names the parameters whose errors are shown at their
+ * own fields.
+ */
 export function useAttempt(...fields: string[]): Attempt {
   const [failure, setFailure] = useState<string>();
   const [errors, setErrors] = useState<Readonly<Record<string, string>>>({});
@@ -60,7 +66,7 @@ interface FieldProps {
   value: string;
   onChange: (value: string) => void;
   secret?: "current-password" | "new-password" | "off";
-  /** The kind of value. The default is text without spaces around it. */
+  /** The kind of value. The default is plain text, which is trimmed. */
   holds?: Holds;
   hint?: ReactNode;
   error?: string | undefined;
@@ -69,8 +75,10 @@ interface FieldProps {
 }
 
 /**
- * A text field. `value` and the argument of `onChange` have the API's format. The user's own spelling stays visible until
- * the focus leaves the field. An unreadable text is reported at once, and `isUnread` then prevents the form's submission.
+ * A text field that converts what the user types to the API's format, such as "1,5" to "1.5".
+ *
+ * `value` and the argument of `onChange` are in the API's format. The field shows the text as typed until it loses the focus. If
+ * the text can't be parsed, the field shows an error at once, and `isUnread` keeps the form from being submitted.
  */
 export function Field({ id, label, value, onChange, secret, holds = "text", hint, error: told, ...rest }: FieldProps) {
   const t = useText();
@@ -105,7 +113,7 @@ export function Field({ id, label, value, onChange, secret, holds = "text", hint
 
 const MODES = { text: "text", mac: "text", whole: "numeric", number: "decimal", MiB: "decimal", GiB: "decimal" } as const;
 
-/** Whether a form has a field whose text can't be read. The first one gets the focus. */
+/** Returns whether a form has a field whose text can't be parsed, and moves the focus to the first such field. */
 export function isUnread(form: HTMLFormElement): boolean {
   const field = form.querySelector<HTMLInputElement>('input[data-unread="true"]');
   field?.focus();

@@ -1,4 +1,4 @@
-/** Parts of the page whose code is loaded when they are first opened, or earlier when the page is idle. */
+/** Loads parts of the page lazily. A part's code is fetched when the part is first opened, or earlier if the page is idle. */
 
 import { lazy, Suspense, useState, type ComponentType } from "react";
 import { Spinner } from "@patternfly/react-core";
@@ -10,7 +10,7 @@ type Load<P> = () => Promise<ComponentType<P>>;
 const loads: (() => Promise<unknown>)[] = [];
 const IDLE_MS = 2000;
 
-/** Returns a view that is loaded later. It shows a spinner while loading, and a message with "Reload" if that fails. */
+/** Returns a lazily loaded view. It shows a spinner while it loads, and an error with a reload button if loading fails. */
 export function laterView<P extends object>(load: Load<P>): ComponentType<P> {
   const make = prepare(load);
   return function Later(props: P) {
@@ -26,7 +26,7 @@ export function laterView<P extends object>(load: Load<P>): ComponentType<P> {
   };
 }
 
-/** Returns a dialog that is loaded later. */
+/** Returns a lazily loaded dialog. */
 export function laterDialog<P extends { onClose: () => void }>(load: Load<P>): ComponentType<P> {
   const make = prepare(load);
   return function Later(props: P) {
@@ -41,14 +41,14 @@ export function laterDialog<P extends { onClose: () => void }>(load: Load<P>): C
   };
 }
 
-/** Adds code that a part loads itself, so that it is also loaded when the page is idle. */
+/** Registers a dynamic import that is not a view or dialog, so that it is also prefetched when the page is idle. */
 export function alsoLater(load: () => Promise<unknown>): void {
   loads.push(load);
 }
 
 /**
- * Loads all remaining code, one part after the other. So unopened views still work after the node was upgraded or has
- * gone offline. Returns the function that ends this.
+ * Prefetches the code of all lazy parts, one after another. This keeps unopened views working after the node is upgraded or goes
+ * offline. Returns a function that cancels the prefetching.
  */
 export function fetchWhenIdle(): () => void {
   let going = true;
@@ -56,7 +56,7 @@ export function fetchWhenIdle(): () => void {
     void (async () => {
       for (const load of loads) {
         if (!going) return;
-        await load().catch(() => undefined); // the part reports the error when it is opened
+        await load().catch(() => undefined); // The part shows the error when it is opened.
       }
     })();
   }, IDLE_MS);
@@ -66,7 +66,7 @@ export function fetchWhenIdle(): () => void {
   };
 }
 
-/** Returns the component. If its code could not be loaded, this is tried again when it is opened the next time. */
+/** Returns a function that gives the lazy component. If loading fails, it is tried again the next time the part is opened. */
 function prepare<P>(load: Load<P>): () => ComponentType<P> {
   loads.push(load);
   const begin = () =>

@@ -36,7 +36,7 @@ export function Facts({ facts }: { facts: Fact[] }) {
   );
 }
 
-/** A share (0 to 1) as a bar with a label. It is `tight` from 80 %, and `full` from 95 %. */
+/** Shows a fraction (0 to 1) as a bar with a label. The bar turns amber at 80 % and red at 95 %. */
 export function Usage({ share, text, name }: { share: number; text: string; name: string }) {
   const shown = Math.min(1, Math.max(0, share));
   const level = shown >= 0.95 ? "full" : shown >= 0.8 ? "tight" : "fine";
@@ -58,14 +58,14 @@ export function Usage({ share, text, name }: { share: number; text: string; name
   );
 }
 
-/** The used share of a number of CPUs. */
+/** A usage bar for CPU load. `share` (0 to 1) is the load across all `cpus`. */
 export function CpuUsage({ share, cpus }: { share: number | undefined; cpus: number | undefined }) {
   const { t, language } = useLanguage();
   if (share === undefined || cpus === undefined) return null;
   return <Usage name={t.fact.cpu} share={share} text={t.fact.ofCpus(percent(share, language), cpus)} />;
 }
 
-/** The used part of a number of bytes. */
+/** A usage bar for memory or disk space, in bytes. */
 export function ByteUsage({ name, used, total }: { name: string; used: number | undefined; total: number | undefined }) {
   const { t, language } = useLanguage();
   if (used === undefined || !total) return null;

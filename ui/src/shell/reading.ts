@@ -1,4 +1,4 @@
-/** Converts what people type into fields to the API's format: spaces, decimal commas, units, other spellings. Pure. */
+/** Converts typed input to the API's format. It handles spaces, decimal commas, units and MAC address notations. Pure. */
 
 /** The kind of value in a field: any text, a whole number, a number, a size in MiB or GiB, or a MAC address. */
 export type Holds = "text" | "whole" | "number" | "MiB" | "GiB" | "mac";
@@ -21,12 +21,14 @@ export function read(typed: string, holds: Holds): string | undefined {
 
 const POWERS = ["B", "K", "M", "G", "T", "P"];
 
-/** Parses units such as `G`, `GB`, `GiB` and `gb`. All of them are based on 1024, as everywhere in Kvorum. */
+/**
+ * Returns the power of 1024 for a unit, or -1 if it is unknown. `G`, `GB`, `GiB` and `gb` all give 3, as everywhere in Kvorum.
+ */
 function powerOf(unit: string): number {
   return /^([kmgtp])(i?b)?$/i.test(unit) ? POWERS.indexOf(unit.charAt(0).toUpperCase()) : -1;
 }
 
-/** Parses digits with or without separators between thousands. Leading zeros are kept, because it may be a one-time password. */
+/** Parses a whole number with optional thousands separators. Leading zeros are kept, because one-time passwords have them. */
 function whole(text: string): string | undefined {
   const plain = text.replace(/\s/g, "");
   if (/^\d+$/.test(plain)) return plain;

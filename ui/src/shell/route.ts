@@ -1,8 +1,11 @@
-/** The page's address. That of a guest has no node, so it stays valid when the guest moves. */
+/** Converts between views and URL fragments. A guest's URL does not name its node, so it stays valid after a migration. */
 
 import { useSyncExternalStore } from "react";
 
-/** The tabs of each view, the default one first. To add one, also add its name to `tab` in the dictionaries, and its component to the view. */
+/**
+ * The tabs of each view, with the default tab first. A new tab also needs a label under `tab` in the dictionaries, and a
+ * component in its view.
+ */
 export const TABS = {
   datacenter: ["summary", "cluster", "storage", "backups", "ha", "notifications", "realms", "guests"],
   node: ["summary", "network", "shell", "tasks"],
@@ -17,7 +20,10 @@ export type Route =
   | { view: "storage"; node: string; storage: string }
   | { view: "guest"; vmid: number; tab?: Tab<"guest"> };
 
-/** Parses `#/datacenter/cluster`, `#/node/n1/tasks`, `#/storage/n1/local`, `#/guest/100`. Everything else is the datacenter. */
+/**
+ * Parses a URL fragment such as `#/datacenter/cluster`, `#/node/n1/tasks`, `#/storage/n1/local` or `#/guest/100`. An unknown
+ * fragment leads to the datacenter.
+ */
 export function parseRoute(hash: string): Route {
   const [, view, name = "", part = ""] = hash.replace(/^#/, "").split("/");
   if (view === "node" && name) return { view, node: decode(name), ...tabIn(view, part) };
@@ -26,7 +32,7 @@ export function parseRoute(hash: string): Route {
   return { view: "datacenter", ...tabIn("datacenter", view === "datacenter" ? name : "") };
 }
 
-/** Returns the address of a view, for links. */
+/** Returns the URL fragment of a view, for links. */
 export function hrefOf(route: Route): string {
   if (route.view === "storage") {
     return `#/storage/${encodeURIComponent(route.node)}/${encodeURIComponent(route.storage)}`;
@@ -52,7 +58,7 @@ export function useRoute(): Route {
   return parseRoute(hash);
 }
 
-/** Returns the tab in a part of the address, unless it is the default one or does not exist in this view. */
+/** Returns `{ tab }` for the tab that `part` names. Returns `{}` for the default tab or an unknown one. */
 function tabIn<View extends keyof typeof TABS>(view: View, part: string): { tab?: Tab<View> } {
   const tabs: readonly Tab<View>[] = TABS[view];
   const tab = tabs.slice(1).find((each) => each === part);

@@ -125,7 +125,7 @@ function Take({ guest, onClose }: { guest: Guest; onClose: () => void }) {
   );
 }
 
-/** Offers to convert disks whose format has no snapshots, because a snapshot would be refused. */
+/** Offers to convert raw and vmdk disks to qcow2. The server would refuse a snapshot of them. */
 function Convert({ guest, onDone }: { guest: Guest; onDone: () => void }) {
   const t = useText();
   const { follow } = useTaskFocus();

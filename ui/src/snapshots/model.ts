@@ -1,4 +1,4 @@
-/** A guest's snapshots as a tree in rows. The present state is below the snapshot that it is based on. Pure. */
+/** Arranges a guest's snapshots as the rows of a tree. The current state appears as a child of its parent snapshot. Pure. */
 
 import type { SnapshotRow } from "../api/guest";
 
@@ -9,7 +9,7 @@ export interface Branch {
   depth: number;
 }
 
-/** Sorts parents before their children, and older snapshots before newer ones. Those without an existing parent are at the top. */
+/** Returns the snapshots in tree order, with older siblings first. A snapshot whose parent does not exist becomes a root. */
 export function treeOf(rows: readonly SnapshotRow[]): Branch[] {
   const names = new Set(rows.map(({ name }) => name));
   const below = (parent: string | undefined) =>
@@ -26,7 +26,7 @@ export function treeOf(rows: readonly SnapshotRow[]): Branch[] {
   return walk(undefined, 0);
 }
 
-/** Whether the server accepts a name: a letter, then letters, digits, `-` and `_`; 40 at most. */
+/** Returns whether a snapshot name is valid: 2 to 40 letters, digits, `-` or `_`, starting with a letter, and not `current`. */
 export function isName(name: string): boolean {
   return /^[A-Za-z][A-Za-z0-9_-]{1,39}$/.test(name) && name !== NOW;
 }

@@ -1,4 +1,4 @@
-/** Adds a directory as a storage: on one node, a separate one on each node, or the same files on all nodes. */
+/** Adds a directory as a storage. It can be on one node, separate on each node, or shared by all nodes. */
 
 import { useState } from "react";
 import { addStorage } from "../api/storages";

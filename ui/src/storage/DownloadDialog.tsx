@@ -1,4 +1,4 @@
-/** Lets a node download a file from a URL to a storage. */
+/** The dialog that makes a node download a file from a URL to a storage. */
 
 import { useState } from "react";
 import { download, lookAt } from "../api/storage";
@@ -35,7 +35,8 @@ export function DownloadDialog({ node, storage, taken, onClose }: Props) {
     attempt(async () => {
       const wanted = { content: kind, filename: nameAs(kind, name), url: address, ...sum, "verify-certificates": verify ? undefined : 0 };
       if (kindOf(name, taken) === undefined && named === undefined) {
-        const offer = await lookAt(node, address, verify); // a URL such as …/download?id=5 does not contain the file's name
+        // Ask for the file's name, because a URL such as …/download?id=5 does not contain it.
+        const offer = await lookAt(node, address, verify);
         if (offer.filename) {
           const told = kindOf(offer.filename, taken) ?? kind;
           Object.assign(wanted, { content: picked ?? told, filename: nameAs(picked ?? told, offer.filename) });

@@ -1,4 +1,4 @@
-/** Adds a repository of restic as a storage for incremental, encrypted backups. */
+/** Adds a restic repository as a storage for incremental, encrypted backups. */
 
 import { useState } from "react";
 import { addStorage } from "../api/storages";

@@ -64,7 +64,7 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
   );
 }
 
-/** Returns the place of a storage's data: a server, or a directory of each node. */
+/** Returns where a storage keeps its data: an export or share on a server, a repository, or a directory. */
 function placeOf({ server, export: exported, share, path, repository }: StorageEntry): string {
   if (server === undefined) return repository ?? path ?? "";
   return share === undefined ? `${server}:${exported ?? ""}` : `//${server}/${share}`;

@@ -80,7 +80,7 @@ export function UploadDialog({ node, storage, taken, rows, dropped, onClose }: P
   );
 }
 
-/** Whether a file is in QEMU's format qcow2, whatever its name. Ubuntu's cloud images have the ending `.img`. */
+/** Returns whether a file's content is qcow2. The name may not tell, because Ubuntu's cloud images end in `.img`. */
 async function isQcow2(file: File): Promise<boolean> {
   return (await file.slice(0, 3).text()) === "QFI";
 }

@@ -10,7 +10,7 @@ const NAMES = {
 } as const;
 export type Brought = keyof typeof NAMES;
 
-/** Returns the types of a storage's content that can be uploaded. */
+/** Returns the content types of a storage for which files can be uploaded. */
 export function broughtTo(content: string): Brought[] {
   return (["iso", "import", "vztmpl"] as const).filter((each) => content.split(",").includes(each));
 }
@@ -21,8 +21,8 @@ export function kindOf(name: string, taken: readonly Brought[]): Brought | undef
 }
 
 /**
- * Returns the name under which a file is stored as `kind`. A disk image `.img` gets the ending of its format. Without a
- * look into the file, that is qcow2, which is the format of cloud images with this ending.
+ * Returns the name under which a file of type `kind` is stored. For a disk image, `.img` is replaced by `.qcow2` or `.raw`. The
+ * default is `.qcow2`, because cloud images that end in `.img` have this format.
  */
 export function nameAs(kind: Brought, name: string, qcow2 = true): string {
   return kind === "import" ? name.replace(/\.img$/i, qcow2 ? ".qcow2" : ".raw") : name;
@@ -39,7 +39,7 @@ export function storedName(name: string): string {
   return (name.split(/[/\\]/).at(-1) ?? "").replace(/[^A-Za-z0-9._-]/gu, "_");
 }
 
-/** Returns why the server would refuse a file with this name. So the user knows it before gigabytes are sent. */
+/** Returns why the server would refuse this file name, so that the user finds out before uploading gigabytes. */
 export function nameFault(kind: Brought, name: string, rows: readonly VolumeRow[]): { ending: string } | "taken" | undefined {
   const stored = storedName(name);
   if (!NAMES[kind].test(stored)) return { ending: ENDINGS[kind] };
@@ -62,7 +62,7 @@ export interface Checksum {
 
 const BY_LENGTH: Readonly<Record<number, string>> = { 32: "md5", 40: "sha1", 56: "sha224", 64: "sha256", 96: "sha384", 128: "sha512" };
 
-/** Returns the checksum in a text such as a line of SHA256SUMS, or undefined. Its length determines the algorithm. */
+/** Finds a checksum in a text, such as a line of SHA256SUMS. The checksum's length determines the algorithm. */
 export function checksumIn(text: string): Checksum | undefined {
   for (const [word] of text.matchAll(/\b[0-9a-f]{32,}\b/gi)) {
     const algorithm = BY_LENGTH[word.length];
@@ -76,7 +76,7 @@ export function fileName(volid: string): string {
   return volid.replace(/^[^:]*:/, "").replace(/^(iso|import|vztmpl|backup|snippets)\//, "");
 }
 
-/** Sorts uploaded files before disks, and both by name. */
+/** Sorts volumes by content type, with ISO images first and guest disks last, and then by name. */
 export function sorted(rows: readonly VolumeRow[]): VolumeRow[] {
   const order = ["iso", "import", "vztmpl", "backup", "snippets", "images", "rootdir"];
   const rank = ({ content = "" }: VolumeRow) => (order.indexOf(content) + 1 || order.length + 1);

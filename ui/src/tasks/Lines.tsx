@@ -1,4 +1,4 @@
-/** The lines of a task's log. The view follows the end. */
+/** Shows the lines of a task's log, and scrolls to the end as lines are added. */
 
 import { useEffect, useRef } from "react";
 import type { LogLine } from "../api/types";

@@ -1,4 +1,4 @@
-/** The state of a task as an icon with its word. */
+/** Shows a task's state as an icon with a label. */
 
 import CheckCircleIcon from "@patternfly/react-icons/dist/esm/icons/check-circle-icon";
 import ExclamationCircleIcon from "@patternfly/react-icons/dist/esm/icons/exclamation-circle-icon";

@@ -1,4 +1,4 @@
-/** The tasks of one node or guest: the newest, older ones on demand, or only the failed ones. */
+/** Lists the newest tasks of a node or guest. The user can load older ones, or show only failed ones. */
 
 import { useState } from "react";
 import { Alert, Button, Spinner } from "@patternfly/react-core";

@@ -7,7 +7,7 @@ interface TaskFocus {
   open: boolean;
   /** Opens the drawer and shows this task's log. */
   follow: (upid: string) => void;
-  /** Returns to the list. */
+  /** Closes the log and shows the task list again. */
   leave: () => void;
   setOpen: (open: boolean) => void;
 }

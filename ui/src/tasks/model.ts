@@ -5,7 +5,7 @@ import type { Dictionary } from "../i18n/en";
 
 export type TaskState = "running" | "ok" | "warnings" | "failed" | "unknown";
 
-/** Returns the state of a row in the task list. Without an end, the task is running. */
+/** Returns the state of a row in the task list. A task with no end time and no status is running. */
 export function taskState(task: Pick<TaskRow, "endtime" | "status">): TaskState {
   if (task.endtime === undefined) return task.status === undefined ? "running" : endState(task.status);
   return endState(task.status);
@@ -75,12 +75,12 @@ export function lineTone(text: string): LineTone {
   return text === "TASK OK" ? "good" : "plain";
 }
 
-/** Whether a task is a console or a shell. Their logs are empty. */
+/** Returns whether a task is a console or shell session. Such tasks have empty logs. */
 export function isConsole({ type }: Pick<TaskRow, "type">): boolean {
   return /^(vnc|spice|term)(proxy|shell)$/.test(type);
 }
 
-/** Returns the newest tasks without duplicates. Of two rows for one task, the later one has its result. */
+/** Returns the newest `count` tasks without duplicates. If a task appears twice, the row with an end time is kept. */
 export function newest(tasks: readonly TaskRow[], count: number, failed: boolean): TaskRow[] {
   const byUpid = new Map<string, TaskRow>();
   for (const task of tasks) if (task.endtime !== undefined || byUpid.get(task.upid)?.endtime === undefined) byUpid.set(task.upid, task);

@@ -1,4 +1,4 @@
-/** The menu with a guest's actions. A right click in the tree opens it, or a long touch. */
+/** The context menu with a guest's actions. A right click or a long press in the tree opens it. */
 
 import { useEffect, useRef } from "react";
 import { Menu, MenuContent, MenuItem, MenuList } from "@patternfly/react-core";

@@ -1,4 +1,4 @@
-/** The tree on the left: one tab stop, with arrow keys inside (ARIA tree pattern). */
+/** The tree on the left. It is a single tab stop, and the arrow keys move within it (ARIA tree pattern). */
 
 import { memo, useCallback, useMemo, useRef, useState } from "react";
 import AngleRightIcon from "@patternfly/react-icons/dist/esm/icons/angle-right-icon";

@@ -1,4 +1,4 @@
-/** Icons for nodes and guests. Each state is also there as text. */
+/** Icons for nodes, guests and storages. Each icon also gives its state as text, for tooltips and screen readers. */
 
 import DesktopIcon from "@patternfly/react-icons/dist/esm/icons/desktop-icon";
 import LockIcon from "@patternfly/react-icons/dist/esm/icons/lock-icon";
@@ -43,13 +43,13 @@ export function StorageIcon({ storage }: { storage: Storage }) {
   );
 }
 
-/** Returns a guest's state in words. A lock has priority. */
+/** Returns a guest's state in words. For a locked guest, it names the lock instead. */
 export function guestState(guest: Guest, t: Dictionary): string {
   if (isHibernated(guest)) return t.state.hibernated;
   return guest.lock ? t.state.locked(guest.lock) : t.state[guest.state];
 }
 
-/** A state as a coloured word. */
+/** Shows a state as a coloured label. */
 export function StateText({ state, text }: { state: string; text: string }) {
   return (
     <span className="kv-state" data-state={state}>

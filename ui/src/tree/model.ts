@@ -14,7 +14,7 @@ export interface Guest {
   resource: Resource;
 }
 
-/** Whether the guest's memory is saved on disk, so that the next start continues from there. */
+/** Returns whether the guest is hibernated: its memory is saved on disk, and the next start resumes from it. */
 export function isHibernated(guest: Pick<Guest, "lock" | "state">): boolean {
   return guest.lock === "suspended" && guest.state === "stopped";
 }
@@ -37,7 +37,7 @@ export interface Storage {
 }
 
 export interface Cluster {
-  /** Undefined on a node without a cluster. */
+  /** The cluster's name; undefined on a node without a cluster. */
   name: string | undefined;
   quorate: boolean;
   nodes: Node[];
@@ -52,7 +52,7 @@ export type Row =
 
 export const DATACENTER_KEY = "datacenter";
 
-/** Combines the membership (which nodes are online) and the statistics into one model, in a stable order. */
+/** Builds the model of the cluster from /cluster/status and /cluster/resources. Its lists are sorted in a stable order. */
 export function readCluster(status: ClusterStatusRow[], resources: Resource[]): Cluster {
   const header = status.find((row) => row.type === "cluster");
   const nodes = new Map<string, Node>();
@@ -130,7 +130,7 @@ function guestState(resource: Pick<Resource, "status" | "template">): GuestState
   return GUEST_STATES.has(status) ? (status as GuestState) : "unknown";
 }
 
-/** Returns the visible rows. `folded` has the keys of the folded ones. */
+/** Returns the visible rows. `folded` has the keys of the collapsed rows. */
 export function visibleRows(cluster: Cluster, folded: ReadonlySet<string>): Row[] {
   const expanded = !folded.has(DATACENTER_KEY);
   const rows: Row[] = [{ kind: "datacenter", key: DATACENTER_KEY, level: 1, expanded }];
@@ -185,7 +185,7 @@ export function stepOnKey(rows: Row[], focus: string, pressed: string): Step {
   }
 }
 
-/** Whether rows may be below this one. */
+/** Returns whether a row can have children. */
 export function isBranch(row: Row): row is Extract<Row, { expanded: boolean }> {
   return "expanded" in row;
 }
@@ -199,7 +199,10 @@ function focusOn(row: Row | undefined): Step {
   return row ? { focus: row.key } : null;
 }
 
-/** Returns the guests whose id, name, node or tags contain every word of the text. Ids that begin with the text come first. */
+/**
+ * Returns the guests that match every word of `text` in their id, name, node or tags. Guests whose id begins with the first word
+ * come first.
+ */
 export function matchGuests(guests: Guest[], text: string, limit: number): Guest[] {
   const words = text.toLowerCase().split(/\s+/).filter(Boolean);
   if (words.length === 0) return [];
