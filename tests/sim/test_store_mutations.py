@@ -157,7 +157,7 @@ def give_leases_where_nobody_remembers(patch: Patch) -> None:
 
 
 def take_a_lease_without_waiting(patch: Patch) -> None:
-    def follows(self: Leases, name: str, owner: str) -> int:
+    def follows(self: Leases, name: str, owner: str, *, releasing: bool = False) -> int:
         held = self._leases.get(name)
         return held.number if held else 0
 

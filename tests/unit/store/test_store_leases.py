@@ -94,6 +94,26 @@ def test_a_replica_goes_on_with_its_leaders_leases() -> None:
     assert joining.follows("b", "y") == 0
 
 
+@pytest.mark.parametrize("owner", ["x", "y"], ids=["its last known owner", "another owner"])
+def test_nobody_gets_a_lease_that_the_lost_nodes_may_have_granted(owner: str) -> None:
+    """This node was cut off and then adopted. In between, the other nodes may have given x's lease away."""
+    leases = known()
+    held(leases, "x", 10.0)
+    leases.clock(200.0)
+    leases.forget()
+    assert isinstance(leases.follows("a", owner), Refusal)
+    leases.clock(200.0 + SECONDS_MAX + MARGIN_SECONDS)
+    assert held(leases, owner)
+
+
+def test_only_the_owner_can_release_a_lease_while_granting_is_paused() -> None:
+    leases = known()
+    held(leases, "x")
+    leases.forget()
+    assert isinstance(leases.follows("a", "y", releasing=True), Refusal)
+    assert leases.follows("a", "x", releasing=True) == leases.count
+
+
 def test_leases_are_bounded() -> None:
     leases = known()
     for number in range(LEASES_MAX):

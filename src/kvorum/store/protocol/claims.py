@@ -41,7 +41,7 @@ class Claims:
         The claim is refused if the lease is not available, or if this node is already claiming the same
         lease.
         """
-        follows = self._leases.follows(claim.name, claim.owner)
+        follows = self._leases.follows(claim.name, claim.owner, releasing=not claim.seconds)
         if any(one.claim.name == claim.name for one in self._pending.values()):
             self._answer(claim, Outcome.CONFLICT, BUSY_TEXT.format(name=claim.name))
         elif isinstance(follows, Refusal):

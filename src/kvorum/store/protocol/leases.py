@@ -16,7 +16,7 @@ When a view begins, all members copy the leader's leases. The leader was a membe
 has received every grant that was made in that view.
 
 In two cases the leader may not know all leases: it has restarted, or an administrator has run
-``pvecm adopt``. The granting of new leases then pauses until the longest possible lease has expired.
+``pvecm adopt``. No lease is then granted or renewed until the longest possible lease has expired.
 """
 
 from __future__ import annotations
@@ -74,14 +74,15 @@ class Leases:
             self._remembers_from += now
         self._now = now
 
-    def follows(self, name: str, owner: str) -> int | Refusal:
+    def follows(self, name: str, owner: str, *, releasing: bool = False) -> int | Refusal:
         """Returns the number of the grant that a claim by ``owner`` for the lease ``name`` would replace.
 
         The claim must contain this number, which is 0 if the lease has no owner. Returns a ``Refusal``
-        instead if ``owner`` may not claim the lease now.
+        instead if ``owner`` may not claim the lease now. With ``releasing``, the claim gives the lease up,
+        which its owner may also do while granting is paused.
         """
         held = self._leases.get(name)
-        if held is not None and held.owner == owner:
+        if held is not None and held.owner == owner and (releasing or not self.forgotten_for):
             return held.number
         if left := self.forgotten_for:
             return Refusal(
@@ -133,9 +134,9 @@ class Leases:
         self._remembers_from = self._now + forgotten_for
 
     def forget(self) -> None:
-        """Pause the granting of new leases, because this replica may not know all earlier leases.
+        """Pause the granting of leases, because this replica may not know all earlier leases.
 
-        Granting resumes when the longest possible lease has expired. During the pause, an owner can still
-        renew a lease that this replica knows.
+        Granting resumes when the longest possible lease has expired. Renewals are paused too, because the
+        lost nodes may have granted a known lease to another owner.
         """
         self._remembers_from = self._now + self._seconds_max + MARGIN_SECONDS
