@@ -30,6 +30,7 @@ from kvorum.store.protocol import (
     Changed,
     Claim,
     Clock,
+    DiskFailed,
     DiskRefused,
     DiskSynced,
     Effect,
@@ -386,5 +387,5 @@ class ReplicaDriver:
     def _disk_failed(self, sentence: str) -> None:
         log.error("%s; this node leaves the store's group and becomes read-only", sentence)
         self._broken = sentence
-        self.feed(Left(sentence))
+        self.feed(DiskFailed(sentence))
         self._group.leave(sentence)

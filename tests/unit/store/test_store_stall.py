@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 import threading
+import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -275,3 +276,28 @@ async def test_a_failed_sync_is_fatal(
     with pytest.raises(KvorumError):
         await client.transact([Write("second", b"2")], timeout=2)
     assert "can't sync" in await until(client, False)
+
+
+@pytest.mark.parametrize("hangs_first", [True, False], ids=["hangs, then fails", "fails at once"])
+async def test_the_status_of_a_failed_disk_never_promises_recovery(
+    store: tuple[ReplicaDriver, StoreClient], monkeypatch: pytest.MonkeyPatch, hangs_first: bool
+) -> None:
+    host, client = store
+    syncs: asyncio.Queue[Done] = asyncio.Queue()
+    for kind in (KernelFlusher, ThreadFlusher):
+        monkeypatch.setattr(kind, "start", lambda _self, _fd, done: syncs.put_nowait(done))
+    database = Faulty(monkeypatch, None)
+    writing = asyncio.ensure_future(client.write("second", b"2"))
+    done = await asyncio.wait_for(syncs.get(), 10)
+    monkeypatch.setattr(StallDetector, "late", lambda _self: 6.0)
+    try:
+        if hangs_first:
+            assert "has not completed a write" in await until(client, False)
+        done(OSError(5, "Input/output error"))
+        assert "Input/output error" in host.status.reason
+        for later in (Clock(time.clock_gettime(time.CLOCK_BOOTTIME)), DiskRefused("no room")):
+            host.feed(later)
+            assert "Input/output error" in host.status.reason
+    finally:
+        database.mended.set()
+        writing.cancel()

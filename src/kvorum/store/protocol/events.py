@@ -74,6 +74,12 @@ class DiskRefused(msgspec.Struct, frozen=True):
     reason: str
 
 
+class DiskFailed(msgspec.Struct, frozen=True):
+    """The disk is broken, and ``reason`` says how. The replica stays read-only until the store restarts."""
+
+    reason: str
+
+
 class Clock(msgspec.Struct, frozen=True):
     """Reports the current time.
 
@@ -148,6 +154,7 @@ Event: TypeAlias = (
     | BallotChanged
     | DiskSynced
     | DiskRefused
+    | DiskFailed
     | Clock
     | Request
     | Cancel

@@ -21,6 +21,7 @@ from kvorum.store.protocol.events import (
     Clock,
     DatagramReceived,
     Deliver,
+    DiskFailed,
     DiskRefused,
     DiskSynced,
     Effect,
@@ -137,7 +138,7 @@ class Replica:
             case TimerExpired(number):
                 if number == self._outbox.timer:
                     self._timer_expired()
-            case Left() | Moved():
+            case Left() | Moved() | DiskFailed():
                 self._no_member(event)
             case Clock():
                 self._state.leases.clock(event.now)
@@ -162,8 +163,11 @@ class Replica:
         self._replication = None
         self._claims.give_up()
 
-    def _no_member(self, event: Left | Moved) -> None:
-        """Handle ``Left`` (this node has left the group) or ``Moved`` (it must rejoin with a new address)."""
+    def _no_member(self, event: Left | Moved | DiskFailed) -> None:
+        """Handle an event that takes this node out of the group. After ``Moved``, the node rejoins."""
+        if isinstance(event, DiskFailed):
+            self._withdrawal.leave_permanently(event.reason)
+            return
         if self._withdrawal.withdrawn:
             return
         if isinstance(event, Left):

@@ -19,6 +19,7 @@ class Withdrawal:
         self._state = state
         self._view_change = view_change
         self.withdrawn = False
+        self._permanent = False
 
     def clock(self, now: float, date: float) -> None:
         """Handle a ``Clock`` event. Leave the group if this process was frozen or the disk is slow."""
@@ -39,10 +40,17 @@ class Withdrawal:
 
     def leave(self, reason: str, *, patience: float = REFUSE_AFTER, changing: bool = False) -> None:
         """Leave the group until all pending records are on disk."""
+        if self._permanent:
+            return
         self._view_change.leave_group(reason, changing=changing, patience=patience)
         if not self.withdrawn:
             self.withdrawn = True
             self._state.outbox.effects.append(Withdraw(reason))
+
+    def leave_permanently(self, reason: str) -> None:
+        """Leave the group and never rejoin it. The status keeps ``reason``, whatever happens later."""
+        self.leave(reason)
+        self._permanent = True
 
     def leave_and_rejoin(self, reason: str) -> None:
         """Leave the group, and rejoin it as soon as all pending records are on disk."""
@@ -51,6 +59,6 @@ class Withdrawal:
 
     def rejoin(self) -> None:
         """Rejoin the group if this member has withdrawn and all pending records are on disk."""
-        if self.withdrawn and self._state.stalls.synced_all:
+        if self.withdrawn and not self._permanent and self._state.stalls.synced_all:
             self.withdrawn = False
             self._state.outbox.effects.append(Rejoin())
