@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import sqlite3
 import threading
 import time
@@ -13,7 +14,7 @@ import pytest
 
 from kvorum.core import malloc_trim
 from kvorum.store import Change, File, Member
-from kvorum.store.disk import checkpointer
+from kvorum.store.disk import checkpointer, database, folder
 from kvorum.store.disk.database import Database, Entry, load
 from kvorum.store.disk.disk import Disk
 from kvorum.store.fuse.handles import Handle
@@ -214,6 +215,35 @@ async def test_a_restored_database_gets_no_records_from_the_runs_after_its_backu
     assert (stored.version, stored.tree.names("")) == (2, ("new", "saved"))
 
 
+async def test_a_first_start_on_a_full_disk_waits_for_space(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path, freed, connect = tmp_path / "config.db", threading.Event(), database._connect
+    full = OSError(errno.ENOSPC, "No space left on device")
+
+    def connect_if_there_is_space(file: Path) -> sqlite3.Connection:
+        if file == path and not freed.is_set():
+            file.touch()
+            raise full
+        return connect(file)
+
+    monkeypatch.setattr(database, "_connect", connect_if_there_is_space)
+    for module in (folder, checkpointer):
+        monkeypatch.setattr(module, "refusal", lambda _folder: None if freed.is_set() else full)
+    monkeypatch.setattr(checkpointer, "RETRY_SECONDS", 0.01)
+    assert load(path).version == 0
+    reports: asyncio.Queue[int | str] = asyncio.Queue()
+    disk = Disk(path, reports.put_nowait, reports.put_nowait, reports.put_nowait)
+    try:
+        disk.write(record(1, "a", b"x"))
+        assert "its disk is full" in str(await asyncio.wait_for(reports.get(), 10))
+        freed.set()
+        assert [await asyncio.wait_for(reports.get(), 10) for _ in range(2)] == [0, 1]
+    finally:
+        await disk.close()
+    assert load(path).tree.names("") == ("a",)
+
+
 async def test_records_too_large_for_the_journal_keep_their_place(tmp_path: Path) -> None:
     path = tmp_path / "config.db"
     load(path)
@@ -251,10 +281,10 @@ def may_commit(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
     """Makes the database wait with its records until the event is set, like a slow disk."""
     allowed, commit = threading.Event(), Database.commit
 
-    def slowly(database: Database, entries: Sequence[Entry]) -> None:
+    def slowly(self: Database, entries: Sequence[Entry]) -> None:
         if entries:
             allowed.wait()
-        commit(database, entries)
+        commit(self, entries)
 
     monkeypatch.setattr(Database, "commit", slowly)
     return allowed

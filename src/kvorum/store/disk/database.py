@@ -201,6 +201,7 @@ class Database:
     def __init__(self, path: Path) -> None:
         """Open a database that ``load`` has already read. Raises ``sqlite3.Error`` and ``OSError``."""
         self._connection = _connect(path)
+        self._connection.executescript(_SCHEMA)  # on a full disk, ``load`` could not create the tables
         meta = dict(self._connection.execute("SELECT key, value FROM meta"))
         # The journal may have a higher generation than the database, if an administrator removed or replaced
         # the database.
