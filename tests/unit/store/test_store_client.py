@@ -187,6 +187,17 @@ async def test_a_files_history_is_told_and_undone(paths: Paths) -> None:
         assert await client.history("never") == ()
 
 
+@pytest.mark.parametrize("number", [0, -1, 99999])
+async def test_restoring_an_unknown_revision_changes_nothing(paths: Paths, number: int) -> None:
+    async with store(paths), StoreClient(paths.store_socket) as client:
+        await client.write("f", b"one")
+        await client.write("f", b"two")
+        with pytest.raises(KvorumError, match=f"no revision {number}"):
+            await client.restore("f", number)
+        file = client.read("f")
+        assert file is not None and file.data == b"two"
+
+
 async def test_a_precondition_keeps_the_digest_that_its_caller_has_read(paths: Paths) -> None:
     """A change that was read can be lost in a partition, and another change can then get its version."""
     async with store(paths), StoreClient(paths.store_socket) as client:

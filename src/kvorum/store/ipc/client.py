@@ -183,7 +183,8 @@ class StoreClient(Store):
 
         Raises ``KvorumError`` if this node has no such revision.
         """
-        found = await self._ask_history(path, number, 1)
+        # No revision has the number 0. The server would take it as a request for the list, without contents.
+        found = await self._ask_history(path, number, 1) if number else ()
         if not found:
             raise KvorumError(f"the history of '{path}' has no revision {number} on this node")
         return found[0]
