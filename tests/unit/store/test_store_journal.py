@@ -28,7 +28,7 @@ def spoil(path: Path, block: int) -> None:
 
 
 def test_a_missing_journal_is_an_empty_one(tmp_path: Path) -> None:
-    assert journal.read(tmp_path / "none", 1, 0) == []
+    assert journal.Scan(tmp_path / "none").waiting(1, 0) == []
 
 
 def test_a_journal_without_its_full_size_is_not_used(tmp_path: Path) -> None:
@@ -42,9 +42,9 @@ def test_records_come_back_in_order_from_where_the_database_ends(path: Path) -> 
     for sequence in range(1, 6):
         assert written.append(sequence, sequence - 1, b"x" * 3000 * sequence)
     written.close()
-    assert [number for number, _ in journal.read(path, 3, 0)] == [1, 2, 3, 4, 5]
-    assert journal.read(path, 3, 3) == [(4, b"x" * 12000), (5, b"x" * 15000)]
-    assert journal.read(path, 3, 5) == []
+    assert [number for number, _ in journal.Scan(path).waiting(3, 0)] == [1, 2, 3, 4, 5]
+    assert journal.Scan(path).waiting(3, 3) == [(4, b"x" * 12000), (5, b"x" * 15000)]
+    assert journal.Scan(path).waiting(3, 5) == []
 
 
 def test_stale_records_of_an_earlier_run_are_not_read(path: Path) -> None:
@@ -55,7 +55,7 @@ def test_stale_records_of_an_earlier_run_are_not_read(path: Path) -> None:
     later = Journal(path, 2)
     later.append(2, 1, b"later")
     later.close()
-    assert journal.read(path, 2, 1) == [(2, b"later")]
+    assert journal.Scan(path).waiting(2, 1) == [(2, b"later")]
 
 
 def test_a_torn_unacknowledged_end_is_dropped(path: Path) -> None:
@@ -64,7 +64,7 @@ def test_a_torn_unacknowledged_end_is_dropped(path: Path) -> None:
         written.append(sequence, 1, b"record")
     written.close()
     spoil(path, 1)  # record 2 is torn; record 3 is intact by chance
-    assert journal.read(path, 1, 0) == [(1, b"record")]
+    assert journal.Scan(path).waiting(1, 0) == [(1, b"record")]
 
 
 def test_a_corrupt_acknowledged_record_is_damage(path: Path) -> None:
@@ -74,7 +74,7 @@ def test_a_corrupt_acknowledged_record_is_damage(path: Path) -> None:
     written.close()
     spoil(path, 1)
     with pytest.raises(DamagedJournal, match="record 2 of"):
-        journal.read(path, 1, 0)
+        journal.Scan(path).waiting(1, 0)
 
 
 def test_both_halves_are_used_in_turn_and_never_before_the_database_has_them(path: Path) -> None:
@@ -86,7 +86,7 @@ def test_both_halves_are_used_in_turn_and_never_before_the_database_has_them(pat
     written.applied(1)
     assert written.append(3, 2, large)
     written.close()
-    assert [number for number, _ in journal.read(path, 1, 1)] == [2, 3]
+    assert [number for number, _ in journal.Scan(path).waiting(1, 1)] == [2, 3]
 
 
 def test_a_record_larger_than_a_half_is_not_taken(path: Path) -> None:
@@ -116,7 +116,7 @@ def test_whatever_the_sizes_nothing_that_the_database_lacks_is_overwritten(
         if sequence - applied > lag:
             applied = sequence - lag
             written.applied(applied)
-        kept = journal.read(path, 1, applied)
+        kept = journal.Scan(path).waiting(1, applied)
         assert [number for number, _ in kept] == list(range(applied + 1, sequence + 1))
         assert not kept or kept[-1][1] == data
     written.close()

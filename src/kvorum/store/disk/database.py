@@ -142,16 +142,14 @@ def _read(path: Path) -> Stored:
         view = msgspec.msgpack.decode(meta["view"], type=View) if "view" in meta else View()
         version, last_view = int(meta.get("version", 0)), int(meta.get("last_view", 0))
         stored = Stored(tree, version, last_view, view, origins)
-        for _, record in _waiting(path, meta):
+        for _, record in _waiting(journal.Scan(journal_path(path)), meta):
             take(stored, record)
         return stored
 
 
-def _waiting(path: Path, meta: Mapping[str, object]) -> list[Entry]:
+def _waiting(scan: journal.Scan, meta: Mapping[str, object]) -> list[Entry]:
     life, sequence = (int(str(meta.get(key, 0))) for key in ("life", "sequence"))
-    return [
-        (number, _decoder.decode(data)) for number, data in journal.read(journal_path(path), life, sequence)
-    ]
+    return [(number, _decoder.decode(data)) for number, data in scan.waiting(life, sequence)]
 
 
 def _with_before(connection: sqlite3.Connection, entries: list[Entry]) -> list[Entry]:
@@ -203,11 +201,12 @@ class Database:
         self._connection = _connect(path)
         self._connection.executescript(_SCHEMA)  # on a full disk, ``load`` could not create the tables
         meta = dict(self._connection.execute("SELECT key, value FROM meta"))
+        scan = journal.Scan(journal_path(path))
         # The journal may have a higher generation than the database, if an administrator removed or replaced
         # the database.
-        self.life = max(int(meta.get("life", 0)), journal.newest_life(journal_path(path))) + 1
+        self.life = max(int(meta.get("life", 0)), scan.newest_life) + 1
         """The journal's generation number for this run of the store. The first commit saves it."""
-        self.waiting = _with_before(self._connection, _waiting(path, meta))
+        self.waiting = _with_before(self._connection, _waiting(scan, meta))
         """The records that reached the journal, but not the database, before the store last stopped."""
         self.sequence = self.waiting[-1][0] if self.waiting else int(meta.get("sequence", 0))
         """The sequence number of the newest record found at startup, in the journal or in the database."""

@@ -128,29 +128,35 @@ def allocate(path: Path) -> None:
         os.close(descriptor)
 
 
-def read(path: Path, life: int, applied: int) -> list[tuple[int, bytes]]:
-    """Returns the records that the database lacks, as (sequence, data) pairs in order.
+class Scan:
+    """The intact records of a journal file. A missing file has no records."""
 
-    ``applied`` is the sequence number of the last record in the database. Only records of the generation
-    ``life`` count. The list is empty if there is no journal.
+    def __init__(self, path: Path) -> None:
+        """Read the whole file. Raises ``OSError`` if it can't be read."""
+        self._path = path
+        self._records = list(_records(path))
 
-    Raises ``DamagedJournal`` if a synced record is missing, and ``OSError`` if the file can't be read.
-    """
-    found = {sequence: (synced, data) for lived, sequence, synced, data in _records(path) if lived == life}
-    promised = max((synced for synced, _ in found.values()), default=0)
-    records: list[tuple[int, bytes]] = []
-    sequence = applied + 1
-    while sequence in found:
-        records.append((sequence, found[sequence][1]))
-        sequence += 1
-    if sequence <= promised:
-        raise DamagedJournal(f"record {sequence} of '{path}' is missing or damaged")
-    return records
+    @property
+    def newest_life(self) -> int:
+        """The highest generation of the records, or 0 if there are none."""
+        return max((life for life, _, _, _ in self._records), default=0)
 
+    def waiting(self, life: int, applied: int) -> list[tuple[int, bytes]]:
+        """Returns the records that the database lacks, as (sequence, data) pairs in order.
 
-def newest_life(path: Path) -> int:
-    """Returns the highest generation of the journal's records, or 0 if it has none. Raises ``OSError``."""
-    return max((life for life, _, _, _ in _records(path)), default=0)
+        ``applied`` is the sequence number of the last record in the database. Only records of the generation
+        ``life`` count. Raises ``DamagedJournal`` if a synced record is missing.
+        """
+        found = {sequence: (synced, data) for lived, sequence, synced, data in self._records if lived == life}
+        promised = max((synced for synced, _ in found.values()), default=0)
+        records: list[tuple[int, bytes]] = []
+        sequence = applied + 1
+        while sequence in found:
+            records.append((sequence, found[sequence][1]))
+            sequence += 1
+        if sequence <= promised:
+            raise DamagedJournal(f"record {sequence} of '{self._path}' is missing or damaged")
+        return records
 
 
 def _records(path: Path) -> Iterator[tuple[int, int, int, bytes]]:
