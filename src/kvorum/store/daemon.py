@@ -176,7 +176,7 @@ def _member(config: Path, node: str) -> Member:
         if member.name == node:
             return member
     names = ", ".join(member.name for member in members)
-    raise KvorumError(f"'{config}' does not list this node '{node}', only: {names}")
+    raise KvorumError(f"'{config}' does not list this node '{node}'; it lists only these nodes: {names}")
 
 
 async def _main(paths: Paths, node: str, fuse: bool) -> None:

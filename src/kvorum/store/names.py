@@ -25,7 +25,9 @@ def check_path(path: str) -> None:
     if len(parts) > DEPTH:
         raise ParameterError({"path": f"'{path[:80]}…' is more than {DEPTH} directories deep"})
     if "" in parts or "." in parts or ".." in parts or "\0" in path:
-        raise ParameterError({"path": f"'{path}' is not a path in /etc/pve; write it as a/b/c"})
+        raise ParameterError(
+            {"path": f"'{path}' is not a valid path; write it relative to /etc/pve, like a/b/c"}
+        )
     if size > NAME_BYTES:  # otherwise no part can be too long
         for part in parts:
             if len(part.encode()) > NAME_BYTES:
@@ -61,11 +63,11 @@ def is_hidden(path: str, node: str) -> bool:
 def check_lease(name: str, owner: str, seconds: float) -> None:
     """Raise ``ParameterError`` if the parameters of a lease are invalid."""
     errors = {
-        field: f"'{value}' is not 1 to 200 printable characters"
+        field: f"'{value}' must consist of 1 to 200 printable characters"
         for field, value in (("name", name), ("owner", owner))
         if not 1 <= len(value) <= 200 or not value.isprintable()
     }
     if not 0 < seconds <= LEASE_SECONDS_MAX:
-        errors["seconds"] = f"{seconds:g} is not between 0 and {LEASE_SECONDS_MAX:g}"
+        errors["seconds"] = f"must be more than 0 and at most {LEASE_SECONDS_MAX:g}, not {seconds:g}"
     if errors:
         raise ParameterError(errors)

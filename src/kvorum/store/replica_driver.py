@@ -385,7 +385,7 @@ class ReplicaDriver:
         self.feed(DiskRefused(sentence))
 
     def _disk_failed(self, sentence: str) -> None:
-        log.error("%s; this node leaves the store's group and becomes read-only", sentence)
+        log.error("%s; this node is now read-only. Repair the disk, then restart pve-cluster", sentence)
         self._broken = sentence
         self.feed(DiskFailed(sentence))
         self._group.leave(sentence)

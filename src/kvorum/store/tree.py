@@ -218,7 +218,9 @@ class Tree:
             if self._directories[source]:
                 said = f"directory '{source}' is not empty and can't be renamed"
                 raise TreeConflict(errno.ENOTEMPTY, said)
-            if target in self._directories or target in self._files or target.startswith(source + "/"):
+            if target.startswith(source + "/"):
+                raise TreeConflict(errno.EEXIST, f"can't move directory '{source}' into itself ('{target}')")
+            if target in self._directories or target in self._files:
                 raise TreeConflict(errno.EEXIST, f"'{target}' already exists")
             self._require_parent(target)
             self._delete(source, undo)

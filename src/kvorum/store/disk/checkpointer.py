@@ -230,7 +230,12 @@ class Checkpointer:
                 allocate(journal_path(self._path))
                 self._allocated = True
             except OSError as error:
-                log.warning("not enough space for a journal next to '%s': %s", self._path, error)
+                log.warning(
+                    "can't create the journal next to '%s', so changes go straight to the database, which is "
+                    "slower: %s",
+                    self._path,
+                    error,
+                )
 
     def _sentence(self, error: OSError | sqlite3.OperationalError) -> str:
         """Returns a message for the administrator if the error is temporary, or "" if it is fatal.

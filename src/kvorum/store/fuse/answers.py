@@ -37,7 +37,7 @@ def _answering(handler: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitabl
         except pyfuse3.FUSEError:
             raise
         except Exception:
-            log.exception("the file system's '%s' failed", handler.__name__)
+            log.exception("the operation '%s' on /etc/pve failed unexpectedly", handler.__name__)
             raise pyfuse3.FUSEError(errno.EIO) from None
 
     return answer

@@ -120,15 +120,19 @@ class Judge:
             texts.append(file.text)
         try:
             texts.append(self._membership.config.read_text() if self._membership.config else "")
-        except (OSError, UnicodeDecodeError):
-            log.warning("can't read '%s'", self._membership.config)
+        except (OSError, UnicodeDecodeError) as error:
+            log.warning(
+                "can't read '%s' to compare it with the new corosync.conf: %s", self._membership.config, error
+            )
         runs = number(self._driver.values.current().get((self._driver.node, RUNNING), (b"", 0.0))[0])
         found = []
         for known in texts:
             try:
                 one = Configuration.read(known)
             except DocumentError as error:
-                log.info("not to be judged by: %s", error)
+                log.info(
+                    "the new corosync.conf is not compared with an existing copy that is invalid: %s", error
+                )
                 continue
             if file is None or known == file.text or runs in (-1, one.config_version):
                 found.append(one)

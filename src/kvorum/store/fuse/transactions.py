@@ -66,7 +66,7 @@ class Transactions:
         except Refused as error:
             raise FUSEError(errno.EINVAL) from error
         except TreeConflict as error:
-            log.info("refused: %s", error)
+            log.info("refused a change in /etc/pve: %s", error)
             raise FUSEError(error.errno) from error
         except KvorumError as error:
             log.warning("%s", error)

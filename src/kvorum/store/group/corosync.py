@@ -251,7 +251,7 @@ class CorosyncGroup:
                 self._queue.popleft()
         except CorosyncError as error:
             if not isinstance(error, CorosyncBusy):
-                log.debug("the sender will meet it again: %s", error)
+                log.debug("can't send a message through Corosync now; it stays in the queue: %s", error)
 
     async def _sender(self, cpg: Cpg, lost: Callable[[CorosyncError], None]) -> None:
         try:
@@ -325,7 +325,7 @@ class CorosyncGroup:
         try:
             info = self._votes.info()
         except CorosyncError as error:
-            log.debug("votequorum does not answer now: %s", error)
+            log.debug("can't read the votes from Corosync now: %s", error)
             return
         qdevice = info.qdevice_votes if Flag.QDEVICE_CAST_VOTE in info.flags else 0
         settled = self._ballot.settled and qdevice == self._ballot.qdevice

@@ -132,7 +132,7 @@ class DatagramTransport:
             except BlockingIOError:
                 return
             except OSError as error:
-                log.debug("nothing to hear: %s", error)
+                log.debug("can't receive a datagram: %s", error)
                 return
             self._decipher(datagram)
 

@@ -244,5 +244,5 @@ async def read_frame(reader: asyncio.StreamReader) -> bytes:
     """
     length = int.from_bytes(await reader.readexactly(4), "big")
     if length > FRAME_BYTES:
-        raise ValueError(f"a frame of {length} bytes; at most {FRAME_BYTES} are allowed")
+        raise ValueError(f"a message has {length} bytes; at most {FRAME_BYTES} are allowed")
     return await reader.readexactly(length)

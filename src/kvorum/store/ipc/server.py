@@ -282,7 +282,10 @@ class Server:
             client.send(stream.frame(stream.Reply(message.id, 0, "error", _OLDER)))
             return
         if not client.private:
-            client.send(stream.frame(stream.Reply(message.id, 0, "error", "only root may change the store")))
+            action = (
+                "read a file's history" if isinstance(message, stream.ReadHistory) else "change the store"
+            )
+            client.send(stream.frame(stream.Reply(message.id, 0, "error", f"only root may {action}")))
             return
         if len(client.requests) >= _REQUESTS:
             text = (
@@ -328,8 +331,8 @@ class Server:
             await self._driver.settle()
         except TimeoutError:
             raise KvorumError(
-                f"can't read the history of '{path}', because the database '{self._driver.database}' does "
-                "not take the newest changes; check this node's disk, or ask another node"
+                f"can't read the history of '{path}', because the newest changes were not written to the "
+                f"database '{self._driver.database}' in time; check this node's disk, or ask another node"
             ) from None
 
 

@@ -13,9 +13,9 @@ from kvorum.store.protocol.member_state import MemberState
 from kvorum.store.protocol.messages import Held, Hold
 
 LOST_TEXT = (
-    "the cluster changed in the meantime, so it is unknown whether the lease is held; assume that it is not"
+    "the cluster's members or votes changed before the lease was confirmed; assume that it was not granted"
 )
-MET_TEXT = "another node got '{name}' first"
+MET_TEXT = "another node got the lease '{name}' first"
 BUSY_TEXT = "this node is already requesting '{name}'; wait for the answer, then try again"
 
 

@@ -95,6 +95,8 @@ class Entries:
         changes, before = fetched.patch(self.tree, lead.version) if fetched else ((), ())
         self.checksums.update(changes)
         if changes and self.root != lead.root:
-            raise AssertionError(f"the tree is not that of {lead.name} after fetching its difference")
+            raise AssertionError(
+                f"this node's files still differ from those of {lead.name} after fetching the changes"
+            )
         self.version, self.last_view, self.origins = lead.version, lead.last_view, dict(lead.applied)
         return Applied(changes, before)

@@ -84,7 +84,7 @@ class Assembly:
         self._bytes[sender] += len(frame) - 2
         if self._bytes[sender] > MESSAGE_BYTES:
             del self._parts[sender], self._bytes[sender]
-            raise ValueError(f"a message of more than {MESSAGE_BYTES} bytes")
+            raise ValueError(f"the message is larger than the limit of {MESSAGE_BYTES} bytes")
         self._parts[sender].append(frame[2:])
         if not flags & _LAST:
             return None

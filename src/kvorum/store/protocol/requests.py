@@ -31,12 +31,11 @@ FLYING_MAX = 2
 has it on disk. Further requests wait, and are sent together in the next message.
 """
 
-LOST_TEXT = (
-    "the cluster changed while the change was being sent, so it may have taken effect; check this before "
-    "you try again"
-)
+LOST_TEXT = "the change was sent but not confirmed in time; check whether it took effect before you try again"
 
-REFUSED_TEXT = "another change was made at the same time; check it, then try again"
+REFUSED_TEXT = (
+    "the change was refused, because it conflicts with another change; check the current state and try again"
+)
 
 
 @dataclass(slots=True)
@@ -185,7 +184,10 @@ class Requests:
         Returns a list with the request's answer, or an empty list if the request was already answered.
         """
         return [
-            self._give_up(pending, "no quorum within the deadline; nothing was changed")
+            self._give_up(
+                pending,
+                "the store had no quorum or was too busy to send the change in time; nothing was changed",
+            )
             for pending in list(self._pending.values())
             if pending.request.id == request_id
         ]

@@ -43,7 +43,7 @@ class UnknownVersion(ValueError):
     """A frame has a ``version`` that this member does not speak."""
 
     def __init__(self, version: int) -> None:
-        super().__init__(f"version {version} of the store's protocol is not known here")
+        super().__init__(f"this node does not support version {version} of the store's protocol")
         self.version = version
 
 
