@@ -1,7 +1,8 @@
 """Configures all tests.
 
-Hypothesis has no deadline, because a loaded machine must not fail a test. Tests that use the shared lab or
-take long get a marker (see ``lanes.py`` and ``make unit``). Temporary files stay in memory if they can.
+Hypothesis has no deadline, because a busy machine must not make a test fail. Tests that use the shared lab
+get the marker ``shared_lab``, and slow tests get ``slow`` (see ``lanes.py`` and ``make unit``). Temporary
+files are kept in memory if possible.
 """
 
 import datetime
@@ -70,7 +71,10 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 @pytest.fixture
 def summer_time_ends(monkeypatch: pytest.MonkeyPatch) -> Iterator[float]:
-    """The moment at which the node's clock goes from 03:00 back to 02:00."""
+    """The Unix time at which summer time ends and the clock goes from 03:00 back to 02:00.
+
+    The fixture also sets the time zone to Central European Time.
+    """
     with monkeypatch.context() as patch:
         patch.setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")
         time.tzset()

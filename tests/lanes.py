@@ -1,6 +1,6 @@
-"""Runs the tests in three parallel lanes for ``make test``.
+"""Runs the tests for ``make test`` in three parallel pytest processes, called lanes.
 
-Most tests wait for nodes, not for the processor. The lanes are:
+This saves time, because most tests wait for nodes and need little CPU. The lanes are:
 
 - tests that need no nodes (unit, sim, and the page on a test server);
 - tests that share one lab of three nodes;
@@ -8,9 +8,10 @@ Most tests wait for nodes, not for the processor. The lanes are:
 
 A marker from tests/conftest.py splits ``tests/lab`` between the last two lanes, so no test is left out.
 
-The first lane's report is shown live. Each other report is shown when the lanes before it have ended; until
-then, see build/shared-lab.log and build/own-labs.log. Failed lab and page tests then run once more, alone and
-on a fresh lab (``second_chance.py``). The last line is a summary in pytest's format.
+The first lane's report is shown live. The report of a later lane is shown once all lanes before it have
+ended. Until then, you can read it in build/shared-lab.log or build/own-labs.log. Failed lab and page tests
+run once more at the end, alone and on a fresh lab (``second_chance.py``). The last line is a summary in
+pytest's format.
 
 The exit status is 0 only if all lanes passed, or if every failure was a lab or page test that passed the
 second time. SIGTERM is forwarded to the lanes, which take their labs down before they exit.
@@ -86,7 +87,7 @@ def main(folders: Sequence[str], build: Path) -> int:
 
 
 def _chosen(lane: str, folders: Sequence[str]) -> list[str]:
-    """Returns the pytest arguments that select a lane's tests, or none if it has none in ``folders``."""
+    """Returns the pytest arguments that select a lane's tests in ``folders``, or an empty list."""
     if marker := LANES[lane]:
         return [f"-m={marker}", NODES] if NODES in folders else []
     return [folder for folder in folders if folder != NODES]
@@ -105,7 +106,10 @@ def _counts(result: Path) -> Counter[str]:
 
 
 def _summary(lanes: Sequence[Counter[str]], took_s: float, unstable: int) -> str:
-    """Formats all lanes' counts like pytest's last line. ``unstable`` failures passed the second time."""
+    """Returns the total counts of all lanes, formatted like pytest's last line.
+
+    ``unstable`` is the number of tests that failed first and passed the second time.
+    """
     counts = sum(lanes, Counter())
     if unstable:
         counts.update(passed=counts["failed"] + counts["error"], rerun=unstable)
@@ -119,7 +123,7 @@ def _summary(lanes: Sequence[Counter[str]], took_s: float, unstable: int) -> str
 
 
 def _start(arguments: Sequence[str], report: IO[bytes] | None) -> subprocess.Popen[bytes]:
-    """Starts pytest and lets it write bytecode, because the tests start Python hundreds of times."""
+    """Start pytest with bytecode caching enabled, because the tests start Python hundreds of times."""
     pytest = str(Path(sys.executable).with_name("pytest"))
     argv = [pytest, "--durations=40", "--durations-min=8", *arguments]
     said = subprocess.STDOUT if report else None

@@ -1,7 +1,8 @@
-"""Decides which failed tests run once more, and reports those that then pass as unstable.
+"""Decides which failed tests run once more. A test that then passes is reported as unstable.
 
-A lab or page test may fail because the machine was busy. A unit test or a simulation has no such excuse, and
-many failures at once have a common cause, so then nothing is repeated.
+Only lab and page tests are repeated, because they may fail on a busy machine. Nothing is repeated if a unit
+test or a simulation has failed. Nothing is repeated after many failures either, because they probably have a
+common cause.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 AT_MOST = 5
-"""More failures than this are not repeated. Those with the same message in one file count as one."""
+"""The most failures that are still repeated. Failures with the same message in one file count as one."""
 REPEATED = ("tests/lab/", "tests/ui/")
 """The folders whose tests may run once more."""
 TESTS_FAILED = 1
@@ -72,7 +73,10 @@ class Run:
 
 
 def worth_it(lanes: Sequence[Run], statuses: Sequence[int]) -> list[str]:
-    """Returns the failed tests to run again; none if the run fails even when they pass."""
+    """Returns the failed tests to run again.
+
+    The list is empty if the run must fail anyway, for example because a unit test has failed.
+    """
     if any(status not in (0, TESTS_FAILED) for status in statuses):
         return []
     failed = [test for lane in lanes for test in lane.failed()]

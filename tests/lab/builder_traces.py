@@ -27,7 +27,7 @@ PUBLIC = {
 }
 """Hosts that reveal nothing about the build machine."""
 SHORTEST = 5
-"""A shorter text would be found by chance."""
+"""The minimum length of a string to search for. A shorter string would be found by chance."""
 OWN_CERTIFICATES = Path("/usr/local/share/ca-certificates")
 VARIABLES = re.compile(
     r"^(PIP_|UV_|NPM_CONFIG_|KVORUM_LAB_CACHE$|KVORUM_DEBIAN_MIRROR$|.*_proxy$)", re.IGNORECASE

@@ -1,6 +1,7 @@
-"""Lists the fault cases for cluster changes: a change, a point at which a daemon pauses, and a fault.
+"""Lists the test cases for faults during cluster changes.
 
-T is the node that makes the change. P is the other node involved.
+A case consists of a change, a point at which a daemon pauses, and a fault. T is the node that makes the
+change. P is the other node involved.
 """
 
 from __future__ import annotations
@@ -20,7 +21,10 @@ FOLLOWED = (
     "after corosync reloads",
 )
 LISTED_ANEW = ("before it is listed anew", "after it is listed anew")
-"""The second write of an address change on link 0. The first write drops the node; this one adds it again."""
+"""The points before and after the second write of an address change on link 0.
+
+The first write removes the node from corosync.conf. The second write adds it with its new address.
+"""
 CHANGES = (
     "create",
     "join one",
@@ -33,20 +37,20 @@ CHANGES = (
     "delnode",
     "leave two",
 )
-"""Ordered so that each change starts from the state that the previous one left."""
+"""The changes to test. Each change starts from the state that the previous one left."""
 WAITING = ("join one", "address two", "join", "address", "leave", "leave two")
 
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """One fault at one point; T is the node that makes the change, P the other one."""
+    """One fault at one point of a change. T is the node that makes the change, and P is the other node."""
 
     change: str
     at: str
     """The node that pauses: T or P."""
     point: str
     fault: str
-    """``cut T``, ``cut P`` or ``partition``."""
+    """``cut T`` or ``cut P`` (a power cut of that node), or ``partition``."""
     late: bool = False
     """Whether the fault lasts until the command has ended."""
 
@@ -80,9 +84,10 @@ def cases(change: str) -> Iterator[Case]:
 
 
 def sample(seed: int, count: int, changes: Sequence[str] = CHANGES) -> list[Case]:
-    """Picks short cases by ``seed``, each of a different change, in the order of ``CHANGES``.
+    """Returns ``count`` quick cases, each for a different change, in the order of ``CHANGES``.
 
-    A join, a leave or an address change waits a minute for absent nodes, so its fault always ends early.
+    ``seed`` chooses the cases. A join, a leave or an address change waits a minute for unreachable nodes. To
+    save this time, their faults never last until the command ends.
     """
     chance = random.Random(seed)
     chosen = sorted(chance.sample(range(len(changes)), min(count, len(changes))))

@@ -19,10 +19,10 @@ from lab_cluster import FINGERPRINT, Cluster, address
 from kvorum.lab import LabError
 
 WHOLE_S = 120.0
-"""The time that the nodes have to become consistent after the fault has ended."""
+"""The time limit for the nodes to become consistent after the fault has ended."""
 COMMAND_S = 240.0
 SHORT_S = 3.0
-"""The length of a partition that Corosync notices and a command survives."""
+"""The duration of a short partition. Corosync notices it, but a running command survives it."""
 SECOND = """[Unit]
 Description=Another address of this machine
 Before=corosync.service
@@ -33,7 +33,7 @@ ExecStart=/usr/sbin/ip address replace {0}/25 dev eth0
 WantedBy=multi-user.target
 """
 TRY = "date 2>/dev/null > /etc/pve/walked-$(hostname) && rm /etc/pve/walked-$(hostname)"
-"""Succeeds if /etc/pve is writable."""
+"""A shell command that succeeds if /etc/pve is writable."""
 
 LOOK = """
 import json, os, re, subprocess
@@ -73,7 +73,7 @@ print(json.dumps({
 
 @dataclass
 class Walk:
-    """A lab of three nodes. ``members`` lists the nodes in n1's cluster."""
+    """Runs fault cases on a lab of three nodes. ``members`` lists the nodes in n1's cluster."""
 
     cluster: Cluster
     members: list[str] = field(default_factory=list)
@@ -87,7 +87,7 @@ class Walk:
 
     @property
     def _places(self) -> tuple[str, str]:
-        """n2's two addresses on link 0."""
+        """Returns the two addresses that n2 can use on link 0."""
         first = address(self.cluster.lab, "n2", 0)
         return first, f"{first}2"
 
@@ -226,7 +226,7 @@ class Walk:
             assert time.monotonic() < until, f"{case}: neither in nor out after {WHOLE_S:g} s:\n{said}"
 
     def _cluster_of(self, case: Case, node: str, doer: str, done: bool) -> set[str]:
-        """Returns the members that a node should list; none if it should be standalone."""
+        """Returns the members that a node should list, or an empty set if it should be standalone."""
         members, kind = set(self.members), case.change.split()[0]
         if node == doer:
             match kind, done:
@@ -249,7 +249,7 @@ class Walk:
     def _fits(
         self, case: Case, node: str, doer: str, seen: dict[str, object], before: object, done: bool
     ) -> bool:
-        """Checks a node's state against the expected one: the change applied (``done``) or reverted."""
+        """Returns whether a node's state shows the change as applied (with ``done``) or as reverted."""
         kind, members = case.change.split()[0], self._cluster_of(case, node, doer, done)
         if seen["unfinished"] or not (seen["daemons"] and seen["certificate"] and seen["quorate"]):
             return False

@@ -1,7 +1,10 @@
-"""Fixtures for the lab tests. Three real nodes serve the whole run and are recovered after each test.
+"""Provides the fixtures for the lab tests.
+
+All tests of a run can share three real nodes, whose faults are ended after each test. Test labs have their
+own directories, so they don't disturb a developer's running lab.
 
 KVORUM_LAB_ROOT names a Debian root file system to use instead of the cached one. KVORUM_LAB_DEB works like
-``--deb``. Test labs have their own directories, so they leave a developer's running lab alone.
+the lab's option ``--deb``.
 """
 
 from __future__ import annotations
@@ -153,7 +156,10 @@ def make_module_lab(lab_host: None, tmp_path_factory: pytest.TempPathFactory) ->
 
 @pytest.fixture(scope="module")
 def boot_real_kernel(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[], Vm]]:
-    """Returns the machine of ``real_kernel`` to a module's fixtures. Boots it again if it went down."""
+    """A function that returns the machine of ``real_kernel``, for fixtures with module scope.
+
+    The function boots a new machine if the previous one went down.
+    """
     image = _kernel_image(zfs=False)
     machines: list[Vm] = []
 
@@ -178,7 +184,7 @@ def real_kernel(boot_real_kernel: Callable[[], Vm]) -> Vm:
 
 @pytest.fixture(scope="module")
 def zfs_kernel(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Vm]:
-    """A machine like ``real_kernel`` that also has ZFS, with udev, which creates the links in /dev/zvol."""
+    """A machine like ``real_kernel`` that also has ZFS and udev. udev creates the links in /dev/zvol."""
     if "KVORUM_SOAK" not in os.environ:
         pytest.skip("building ZFS's modules takes ten minutes of processor time: with KVORUM_SOAK=1")
     with Vm(_kernel_image(zfs=True), tmp_path_factory.mktemp("vm"), memory_mib=1536) as machine:

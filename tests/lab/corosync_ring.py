@@ -109,7 +109,7 @@ class Ring:
     def argv(self, number: int, argv: Sequence[str]) -> list[str]:
         """Returns the command line that runs ``argv`` in a node's namespaces.
 
-        Its Corosync must be running.
+        The node's Corosync must be running.
         """
         process = self.nodes[number].process
         assert process is not None
@@ -196,7 +196,7 @@ class Ring:
         return (self.nodes[number].directory / "output").read_text(errors="replace")
 
     def wait_members(self, number: int, members: Sequence[int], *, timeout: float = 60.0) -> None:
-        """Wait until a node sees exactly these members; raises ``TimeoutError`` with its output."""
+        """Wait until a node sees exactly these members. Raises ``TimeoutError`` with Corosync's output."""
         until = time.monotonic() + timeout
         seen: list[tuple[int, ...]] = []
         while time.monotonic() < until:
@@ -218,10 +218,10 @@ class Ring:
         raise TimeoutError(f"node {number} saw {seen[-1:]}, not {list(members)}:\n{self.output(number)}")
 
     def set_token(self, token_ms: int, *, timeout: float = 10.0) -> None:
-        """Changes the token timeout of the running ring, and waits until every node uses it.
+        """Change the token timeout of the running ring, and wait until every node uses it.
 
-        A ring that starts with a long timeout forms slowly, because all other timeouts derive from it. Raises
-        ``TimeoutError`` naming the node that kept the old value.
+        This is faster than starting with a long timeout. Such a ring forms slowly, because all other timeouts
+        derive from the token timeout. Raises ``TimeoutError`` if a node keeps the old value.
         """
         key = "runtime.config.totem.token"
         self.token_ms = token_ms

@@ -23,12 +23,15 @@ text = re.sub(r"(config_version: )(\\d+)", lambda m: m[1] + str(int(m[2]) + grow
 with open(path, "w") as file:
     file.write(text)
 """
-"""Edits the file in place, as nano does. Arguments: path, node, votes, increment of config_version."""
+"""A script that edits corosync.conf in place, as nano does.
+
+Its arguments are the path, a node's name, the node's new votes, and the increment of config_version.
+"""
 
 
 @dataclass
 class Followed:
-    """The ring and the process of each node."""
+    """A Corosync ring with one ``ring_follower.py`` process for each node."""
 
     ring: Ring
     root: Path
@@ -47,7 +50,7 @@ class Followed:
         return (Path(f"/proc/{self.processes[number].pid}/root") / path).read_text()
 
     def start(self, number: int) -> None:
-        """Start the node's store and follower; its corosync must run."""
+        """Start ``ring_follower.py`` on a node. The node's Corosync must be running."""
         root = self.node_root(number)
         root.mkdir(parents=True, exist_ok=True)
         if not (root / "corosync").exists():
@@ -92,7 +95,7 @@ class Followed:
             return running_version() or 0
 
     def follows(self, numbers: Sequence[int], version: int, timeout_s: float = 20.0) -> None:
-        """Wait until corosync on these nodes runs the version."""
+        """Wait until Corosync runs this config_version on all of these nodes."""
         until = time.monotonic() + timeout_s
         while any(self.version(number) != version for number in numbers):
             assert time.monotonic() < until, {number: self.version(number) for number in numbers}

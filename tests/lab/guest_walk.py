@@ -1,8 +1,10 @@
 """Cuts a real node's power at one step of a guest operation, then checks the node.
 
 The guest, including its disks' contents, must be in the old or the new state, and it must start. Leftovers
-must be removed automatically, and a retry must work. The store and the images are on two separate disks that
-lose unsynced writes (``kvorum.lab.lossy``), so a sync of one does not cover the other.
+must be removed automatically, and a retry must work.
+
+The store and the images are on two separate disks that lose unsynced writes (``kvorum.lab.lossy``). So
+syncing one disk does not save the writes to the other.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ from kvorum.lab import LabError
 
 NODE = "n1"
 WHOLE_S = 60.0
-"""The time that the node has to become consistent after the power is back."""
+"""The time limit for the node to become consistent after the power is back."""
 COMMAND_S = 90.0
 
 DISK = """[Unit]
@@ -150,13 +152,16 @@ class Change:
     command: Sequence[str]
     running: bool = False
     snapshots: int = 0
-    """1: the guest has the snapshot ``old``; 2: the snapshot includes memory."""
+    """1 if the guest starts with the snapshot ``old``, or 2 if that snapshot also includes the memory."""
     before: Sequence[Sequence[str]] = ()
-    """Commands that run first, without a pause."""
+    """Commands that prepare the operation. They are never interrupted."""
 
 
 _SUSPEND = ("qm", "suspend", "100", "--todisk", "1")
-"""The memory is saved to ``local``, as for snapshots, because the lossy disk is too small for it."""
+"""The command that hibernates the guest.
+
+As with snapshots, the memory is saved to the storage ``local``, because the lossy disk is too small for it.
+"""
 CHANGES = {
     "full clone": Change(("qm", "clone", "100", "101", "--full", "1", "--storage", "two")),
     "full clone of a running guest": Change(
@@ -200,7 +205,7 @@ class Case:
 
 @dataclass
 class Walk:
-    """A standalone node. VM 100 is recreated for each case."""
+    """Runs power-cut cases on a standalone node. VM 100 is recreated for each case."""
 
     cluster: Cluster
     _points: dict[str, list[str]] = field(default_factory=dict)
@@ -216,7 +221,10 @@ class Walk:
             say(NODE, "pvesm", "add", "dir", name, "--path", f"/mnt/walk/{name}", "--content", "images")
 
     def points(self, change: str) -> list[str]:
-        """Returns the points for a cut, found by a trial run: before each step, and after the last."""
+        """Returns the points at which the power can be cut: before each step, and after the last one.
+
+        An uninterrupted run of the operation finds these points.
+        """
         if change not in self._points:
             before = self._make(change)
             arm(self.cluster, NODE, "nowhere")

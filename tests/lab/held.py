@@ -25,11 +25,14 @@ _PLACE = "mkdir -p {0} && cat > {0}/{1}"
 
 
 class NotReached(AssertionError):
-    """The operation never reached the point."""
+    """The operation never reached the point at which it should pause."""
 
 
 def hold_daemons(cluster: Cluster, nodes: Iterable[str], daemon: str = CLUSTER) -> None:
-    """Replaces pvedaemon on these nodes with a version that can be paused, also after a restart."""
+    """Replace pvedaemon on these nodes with a version that can be paused.
+
+    The replacement survives reboots.
+    """
     drop_in = "/etc/systemd/system/pvedaemon.service.d"
     for node in nodes:
         for name in (CLUSTER, GUESTS):
@@ -49,7 +52,10 @@ def arm(cluster: Cluster, node: str, point: str) -> None:
 
 @contextlib.contextmanager
 def held(cluster: Cluster, node: str, timeout_s: float = 60.0) -> Iterator[None]:
-    """Keeps the daemon paused at its point during the block. Raises ``NotReached`` on a timeout."""
+    """Wait until the daemon pauses at the point set by ``arm``, and keep it paused during the block.
+
+    Raises ``NotReached`` if the daemon does not reach the point in time.
+    """
     shown = cluster.run(node, "timeout", str(timeout_s), "cat", "/run/walk/held", timeout_s=timeout_s + 20)
     if not shown.stdout:
         raise NotReached(f"{node} did not come to its point within {timeout_s:g} s: {shown.stderr}")

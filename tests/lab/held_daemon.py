@@ -1,11 +1,11 @@
-"""Runs the real pvedaemon, but pauses it at the point of a cluster change that a test has chosen.
+"""Runs the real pvedaemon, but pauses it at a chosen point of a cluster change.
 
-``held.hold_daemons`` installs this script in a lab node as the daemon's entry point. /run/walk/point names
-the point and is lost at a power cut. The FIFO ``held`` next to it tells the test that the point is reached;
-the FIFO ``go`` resumes the daemon.
+``held.hold_daemons`` installs this script in a lab node as the daemon's entry point. The test writes the
+point's name to /run/walk/point, which is lost at a power cut. The FIFO ``held`` in the same folder tells the
+test that the daemon has paused. The FIFO ``go`` resumes the daemon.
 
-Each step has two points: ``before STEP`` (the journal lists it as begun) and ``after STEP`` (it has taken
-effect, but the journal does not show that yet).
+Each step of a change has two points. At ``before STEP``, the change's journal lists the step as begun. At
+``after STEP``, the step has taken effect, but the journal does not show that yet.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ PLACE = Path("/run/walk")
 
 
 def reach(point: str) -> None:
-    """Blocks the caller, the event loop or a thread, if the test chose this point."""
+    """Pause here if the test chose this point. This blocks the calling thread, even the event loop's."""
     asked = PLACE / "point"
     try:
         if asked.read_text() != point:
@@ -39,7 +39,7 @@ def reach(point: str) -> None:
 
 
 def around(owner: type, name: str, before: str, after: str) -> None:
-    """Patches a method to reach one point before it runs and one after."""
+    """Patch a method so that the daemon can pause before and after it runs."""
     done: Callable[..., Any] = getattr(owner, name)
 
     def held(self: Any, *args: Any, **named: Any) -> Any:
@@ -57,7 +57,7 @@ _transact = StoreClient.transact
 
 
 def save(self: Journal, kind: str, state: State, notes: Mapping[str, str]) -> None:
-    """Wraps ``Journal.save`` with the points of the current step."""
+    """Call ``Journal.save``, with pause points before and after each step of a change."""
     doing = state.begun[len(state.finished) :] if not state.failure else ()
     if not doing and not state.failure and state.finished:
         reach(f"after {state.finished[-1]}")
@@ -67,7 +67,7 @@ def save(self: Journal, kind: str, state: State, notes: Mapping[str, str]) -> No
 
 
 async def transact(self: StoreClient, operations: Any, *args: Any, **named: Any) -> int:
-    """Wraps ``StoreClient.transact`` with the points of a write to corosync.conf."""
+    """Call ``StoreClient.transact``, with pause points before and after a write to corosync.conf."""
     written = {one.path for one in operations if isinstance(one, Write)}
     if "corosync.conf" not in written:
         return await _transact(self, operations, *args, **named)
@@ -80,7 +80,10 @@ async def transact(self: StoreClient, operations: Any, *args: Any, **named: Any)
 
 
 async def reload(self: CorosyncConfiguration) -> None:
-    """Wraps ``_reload`` with the points of a new version. It need not reload if another node just did."""
+    """Call ``_reload``, with pause points before and after it if corosync.conf has a new version.
+
+    ``_reload`` may have nothing to do, because another node may just have triggered the reload.
+    """
     new = self._trial is not None
     if new:
         reach("before corosync reloads")

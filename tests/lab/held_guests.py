@@ -1,8 +1,8 @@
 """Runs the real pvedaemon, but can pause it at each write and each command of a guest operation.
 
-``held.hold_daemons`` installs this script in a lab node as the daemon's entry point. Every point reached is
-logged in /run/walk/passed, numbered because it may occur more than once. So a trial run lists the points at
-which an operation can be interrupted.
+``held.hold_daemons`` installs this script in a lab node as the daemon's entry point. The daemon logs each
+pause point that it reaches in /run/walk/passed. The entries are numbered, because a point may occur more than
+once. After an uninterrupted run, this file lists all points at which the operation can be interrupted.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ def passed(point: str) -> None:
 
 
 def around(owner: Any, name: str, words: str) -> None:
-    """Patches a function to reach one point before it runs and one after."""
+    """Patch a function so that the daemon can pause before and after it runs."""
     real: Callable[..., Any] = getattr(owner, name)
 
     def blocking(*arguments: Any, **options: Any) -> Any:
@@ -93,7 +93,7 @@ def around(owner: Any, name: str, words: str) -> None:
 
 
 def _in_the_middle(told: Callable[[float], None]) -> Callable[[float], None]:
-    """Wraps a progress callback so that it reaches a point in the middle of the copy."""
+    """Wrap a progress callback so that the daemon can pause in the middle of a disk copy."""
     seen: list[float] = []
 
     def progress(fraction: float) -> None:
@@ -109,7 +109,7 @@ _transact = StoreClient.transact
 
 
 async def transact(self: StoreClient, operations: Any, *args: Any, **named: Any) -> int:
-    """Wraps ``StoreClient.transact`` with the points of a write to a guest's configuration."""
+    """Call ``StoreClient.transact``, with pause points around a write to a guest's configuration."""
     paths = {one.path for one in operations if isinstance(one, Write | Delete)}
     paths |= {one.source for one in operations if isinstance(one, Rename)}
     if not any("/qemu-server/" in path for path in paths):

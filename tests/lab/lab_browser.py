@@ -94,7 +94,10 @@ def look(page: Page, name: str) -> None:
 
 
 def trusting(home: Path, authorities: dict[str, str]) -> dict[str, str | float | bool]:
-    """Returns the environment for a Chromium in ``home`` that trusts these CAs (PEM by name)."""
+    """Returns the environment that makes Chromium trust these CAs.
+
+    ``authorities`` maps names to PEM certificates. ``home`` becomes Chromium's home directory.
+    """
     store = home / ".pki" / "nssdb"
     store.mkdir(parents=True)
     _certutil(store, "-N", "--empty-password")

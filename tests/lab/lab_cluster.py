@@ -86,7 +86,7 @@ class Cluster:
     # the cluster
 
     def settled(self, nodes: Iterable[str] = NODES, timeout_s: float = 60.0) -> None:
-        """Wait until these nodes are one quorate membership and their daemons answer."""
+        """Wait until these nodes form one quorate cluster and their daemons answer."""
         names = sorted(nodes)
         argv = ["python3", "-c", _SETTLED, ",".join(names), "1", str(timeout_s), _DAEMON]
         with ThreadPoolExecutor(len(names)) as pool:
@@ -215,9 +215,9 @@ def address(lab: Lab, node: str, network: int) -> str:
 
 
 def form(lab: Lab) -> Cluster:
-    """Forms a cluster of three nodes with the manual's commands: create, then join by fingerprint.
+    """Form a cluster of three nodes with the manual's commands: create, then join by fingerprint.
 
-    Then switches the joined nodes' pages to the cluster's certificates, as an admin would.
+    Afterwards, the joined nodes switch their web pages to the cluster's certificates (``pvecm takecert``).
     """
     cluster = Cluster(lab)
     cluster.say("n1", "pvecm", "create", "walk", *_links(lab, "n1"))
@@ -232,7 +232,10 @@ def form(lab: Lab) -> Cluster:
 
 
 def join(cluster: Cluster, node: str, peer: str) -> None:
-    """Joins a node to the cluster of ``peer``, with the fingerprint that the first attempt prints."""
+    """Join a node to the cluster of ``peer``.
+
+    A first attempt only prints the peer's fingerprint. The second attempt passes this fingerprint and joins.
+    """
     lab = cluster.lab
     secret, links = f"{lab.password}\n", _links(lab, node)
     asked = cluster.run(node, "pvecm", "add", peer, *links, input=secret)
@@ -248,4 +251,4 @@ def _links(lab: Lab, node: str) -> list[str]:
 
 
 Maker = Callable[..., int]
-"""``guest(node, *settings)`` creates a guest and returns its id; it is removed after the test."""
+"""The type of the fixture ``guest``, which creates a guest for one test and returns its id."""

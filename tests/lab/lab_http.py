@@ -14,15 +14,16 @@ import aiohttp
 from kvorum.lab import Lab
 
 _GONE_S = 40.0
-"""asyncio waits up to 30 s for the peer's TLS shutdown."""
+"""The time limit for all sockets to close. asyncio waits up to 30 s for the peer's TLS shutdown."""
 
 
 @contextlib.asynccontextmanager
 async def session(lab: Lab, **options: Any) -> AsyncIterator[aiohttp.ClientSession]:
-    """Opens a session that accepts any certificate and keeps no cookies. ``options`` go to aiohttp.
+    """Open a session that accepts any certificate and keeps no cookies. ``options`` go to aiohttp.
 
-    Waits at the end until all sockets are closed. A websocket's TLS shutdown continues after aiohttp has
-    closed the session. If the event loop ended first, the socket would be garbage-collected in another test.
+    The block ends only when all sockets are closed, because a websocket's TLS shutdown continues after
+    aiohttp has closed the session. If the event loop ended first, the socket would be garbage-collected
+    during another test.
     """
     trusting = ssl.create_default_context()
     trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE

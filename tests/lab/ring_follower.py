@@ -1,9 +1,11 @@
-"""Runs the store and the corosync.conf follower of one ring node, like pve-cluster and pvedaemon.
+"""Runs the store on one node of a Corosync ring, and applies each change of the store's corosync.conf.
+
+On a real node, pve-cluster and pvedaemon do this. Run the script inside the node's namespaces:
 
     python ring_follower.py NAME ROOT [PEER=ROOT …]
 
-Run it inside the node's namespaces. It prints ``ready`` after start-up, and ``restart`` where systemd would
-restart Corosync. It reads a peer's corosync.conf directly from the peer's file.
+It prints ``ready`` after start-up, and ``restart`` where systemd would restart Corosync. It reads a peer's
+corosync.conf directly from the peer's file.
 """
 
 from __future__ import annotations

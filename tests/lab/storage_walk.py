@@ -42,7 +42,7 @@ async def refused(word: str, doing: object) -> None:
 
 
 async def snapshots(kind: StorageKind) -> None:
-    """A disk can be rolled back, even after it has grown, and its snapshot can be read."""
+    """Check that a disk can be rolled back, even after it has grown, and that its snapshot can be read."""
     volume = await kind.allocate(100, 5 * MIB)
     path = kind.path(volume)
     write(path, "first")
@@ -65,7 +65,7 @@ async def snapshots(kind: StorageKind) -> None:
 
 
 async def names(kind: StorageKind) -> None:
-    """A disk that reuses another disk's former name has its own content, however soon it is created."""
+    """Check that a new disk is empty, even if it gets a name that another disk had a moment ago."""
     for turn in range(2):
         old = await kind.allocate(100, MIB)
         write(kind.path(old), f"old {turn}")
@@ -85,7 +85,7 @@ async def names(kind: StorageKind) -> None:
 
 
 async def templates(kind: StorageKind) -> None:
-    """A linked clone has the template's content at once."""
+    """Check that a linked clone has the template's content as soon as it is created."""
     volume = await kind.allocate(100, MIB)
     write(kind.path(volume), "template")
     base = await kind.make_base(volume)
@@ -103,7 +103,7 @@ async def templates(kind: StorageKind) -> None:
 
 
 async def busy(kind: StorageKind) -> None:
-    """Removing a disk waits for a program to close it, and is refused while QEMU has it open."""
+    """Check that removing a disk waits for a program to close it, and is refused while QEMU has it open."""
     volume = await kind.allocate(100, MIB)
     descriptor = os.open(kind.path(volume), os.O_RDONLY)
     closing = threading.Timer(0.5, os.close, [descriptor])
@@ -124,7 +124,7 @@ async def busy(kind: StorageKind) -> None:
 
 
 async def odd_sizes(kind: StorageKind) -> None:
-    """A disk with an odd size is at least as large as requested."""
+    """Check that a disk is at least as large as requested, even if the size is not a round number."""
     volume = await kind.allocate(100, 540_672)
     size = await kind.size(volume)
     assert size >= 540_672
@@ -134,7 +134,7 @@ async def odd_sizes(kind: StorageKind) -> None:
 
 
 async def checksums(kind: StorageKind) -> None:
-    """Guests use the page cache where btrfs keeps checksums, and direct I/O elsewhere."""
+    """Check that guests use the page cache where btrfs keeps checksums, and direct I/O elsewhere."""
     volume = await kind.allocate(100, MIB)
     summed = kind.type == "btrfs" and kind.entry.options.get("nocow") != "1"
     assert guests_take_direct_io(kind.path(volume), "raw") is not summed

@@ -76,9 +76,10 @@ class Face:
 
     @contextlib.asynccontextmanager
     async def watched(self) -> AsyncIterator[list[tuple[str, str | None]]]:
-        """Records each file version that another reader sees, as (path, content); None means removed.
+        """Record each version of a file that another reader sees during the block.
 
-        The list is complete when the block ends.
+        The list has (path, content) pairs, with the content ``None`` for a removed file. It is complete when
+        the block ends.
         """
         await self.client.transact([])  # the client receives all earlier changes before this answer
         seen: list[tuple[str, str | None]] = []
@@ -124,7 +125,7 @@ class Face:
                 await process.wait()
 
     def lose_quorum(self) -> None:
-        """The store leaves its group, as when Corosync dies."""
+        """Make the store leave its Corosync group, as it does when Corosync dies."""
         self.host.feed(Left("corosync is away"))
 
     async def regain_quorum(self) -> None:

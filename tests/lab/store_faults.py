@@ -1,8 +1,8 @@
-"""Plans a random sequence of faults from a seed (pure), and injects it into a lab cluster.
+"""Plans a random sequence of faults from a seed, and injects the faults into a lab cluster.
 
-A plan guarantees that each step is possible when it is due: no machine is cut twice, and none gets a command
-while it is off or frozen. No fault lasts longer than ``LONGEST_S``, and all faults have ended after the last
-step.
+Planning does no I/O. A plan guarantees that each step is possible when it is due. For example, a machine that
+is off or frozen gets no command and no second power cut. No fault lasts longer than ``LONGEST_S``, and all
+faults have ended after the last step.
 """
 
 from __future__ import annotations
@@ -22,10 +22,13 @@ LONGEST_S = 15.0
 _CALM_EVERY_S = 60.0
 _CALM_S = 8.0
 _ENDS = {"cut": "power", "freeze": "thaw", "fill": "free", "kill": "start"}
-"""Maps each lasting fault to the step that ends it. Of the killed daemons, only Corosync stays down."""
+"""Maps each lasting fault to the step that ends it.
+
+A kill lasts only if it hits Corosync, because systemd restarts the other daemons.
+"""
 _WEIGHTS = {"cut": 4, "freeze": 4, "partition": 5, "loss": 2, "kill": 6, "fill": 2}
 _BLACKOUT = 0.4
-"""The share of cuts that take every node's power at once."""
+"""The share of power cuts that hit all nodes at once."""
 _BOOT_S = 10.0
 """Roughly the boot time on a busy machine. A booting node gets no steps, because they would run late."""
 _COMMAND_S = 30.0
@@ -39,14 +42,14 @@ grep -c 'No space left' /tmp/filled | grep -qx 2 || {{ cat /tmp/filled >&2; exit
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One command to the lab, ``at_s`` seconds after the walk began."""
+    """One command to the lab, due ``at_s`` seconds after the start of the sequence."""
 
     at_s: float
     fault: str
     """cut, power, freeze, thaw, fill, free, kill, start, partition, loss or heal."""
     node: str = ""
     what: str = ""
-    """The sides of a partition, the daemon that is killed or started."""
+    """For a partition, its sides. For ``kill`` and ``start``, the daemon's name."""
     link: int | None = None
     percent: float = 0.0
 
@@ -87,7 +90,7 @@ class _Planner:
         yield from self._due(float("inf"), told_at=self._seconds)
 
     def _due(self, now: float, told_at: float | None = None) -> Iterator[Step]:
-        """Yields the steps that end the faults whose time is up."""
+        """Yields the step that ends a fault, for each fault whose time is up."""
         for name, end in sorted(self._lasting.items(), key=lambda item: item[1].at_s):
             if end.at_s <= now:
                 del self._lasting[name]
@@ -127,7 +130,9 @@ class _Planner:
 
     def _cut(self, node: str, now: float, ends: float) -> Step:
         for name in [name for name in self._lasting if name[0] == node]:
-            del self._lasting[name]  # a boot starts Corosync, and the ballast was never synced
+            # These faults end with the power cut. A boot starts Corosync, and the file that filled the disk
+            # was never synced.
+            del self._lasting[name]
         self._lasting[node, "cut"] = Step(ends, "power", node)
         return Step(now, "cut", node)
 
@@ -200,7 +205,7 @@ def _one(lab: Lab, step: Step) -> None:
         case "cut" | "power" | "freeze" | "thaw":
             getattr(lab, step.fault)(step.node)
         case "kill":
-            unit = shlex.quote(step.what)  # systemd's restart delay grows until reset-failed
+            unit = shlex.quote(step.what)  # without reset-failed, systemd's restart delay grows
             say = (
                 f"systemctl reset-failed {unit}; systemctl kill --signal=KILL --kill-whom=main {unit} || true"
             )

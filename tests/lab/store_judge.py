@@ -1,6 +1,7 @@
-"""Checks the answers that the writers got during the faults against the nodes' final contents. Pure.
+"""Checks that the store kept its guarantees during a fault test. Does no I/O.
 
-``judge`` returns one message for each broken guarantee.
+The writers (``store_writer.py``) report the store's answer to each write. ``judge`` compares these answers
+with the nodes' final contents, and returns one message for each broken guarantee.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ import store_linearizable as checker
 
 HAPPENED_NOT = ("refused", "conflict")
 _STATES = 100_000
-"""The maximum number of states that the checker explores for one file."""
+"""The maximum number of states that the linearizability checker explores for one file."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +24,11 @@ class Operation:
 
     id: str
     kind: str
-    """own, rename, register (a blind write), swap or append."""
+    """The kind of write.
+
+    ``own`` creates a file that no other writer uses, and ``rename`` renames such a file. ``register``
+    overwrites a file unconditionally. ``swap`` and ``append`` change a shared file by compare-and-swap.
+    """
     path: str
     sha: str
     start: float
@@ -32,20 +37,23 @@ class Operation:
     source: str = ""
     end: float | None = None
     outcome: str = "unknown"
-    """done, refused, conflict or unknown. It stays unknown if the writer was cut off."""
+    """``done``, ``refused``, ``conflict`` or ``unknown``.
+
+    It stays ``unknown`` if the writer reports no end.
+    """
     version: int = 0
-    """The store version by which the operation had happened, if the writer got one."""
+    """The store version in the answer, or 0. The write took effect at this version or an earlier one."""
     text: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Held:
-    """One node's contents: the folder ``chaos`` as /etc/pve shows it, and the whole database."""
+    """The contents of one node's store: the test folder ``chaos`` in /etc/pve, and the whole database."""
 
     shown: Mapping[str, str]
-    """Path to SHA-256."""
+    """The SHA-256 of each file as read through /etc/pve, by path."""
     stored: Mapping[str, tuple[str, int]]
-    """Path to SHA-256 and version."""
+    """The SHA-256 and version of each file in the database, by path."""
     texts: Mapping[str, str] = field(default_factory=dict)
     """The content of the shared files."""
 
@@ -74,7 +82,10 @@ def operations(lines: Iterable[str]) -> tuple[list[Operation], list[str]]:
 
 
 def disagreements(nodes: Mapping[str, Held]) -> list[str]:
-    """Lists where a node differs from the first node, or its /etc/pve from its database."""
+    """Returns a message for each file that differs between the nodes.
+
+    Also reports files that differ between a node's /etc/pve and its database.
+    """
     findings = []
     (first, one), *others = nodes.items()
     for name, node in others:
@@ -142,7 +153,10 @@ def _judge_acknowledged(
 
 
 def _judge_lines(appends: Sequence[Operation], held: Held) -> list[str]:
-    """Checks that acknowledged lines appear once and in real-time order, and refused lines never."""
+    """Returns the violations in files to which the writers appended lines.
+
+    Each acknowledged line must appear exactly once, in real-time order. A refused line must not appear.
+    """
     findings = []
     by_path = defaultdict(dict)
     for one in appends:
@@ -186,9 +200,10 @@ def _judge_registers(asked: Sequence[Operation], held: Held) -> tuple[list[str],
 
 
 def _as_checked(one: Operation) -> checker.Operation:
-    """Converts an operation for the checker.
+    """Convert an operation for the linearizability checker.
 
-    The caller leaves out conflicts like refusals: they show that the version differed, not the value.
+    The caller leaves out refused operations and conflicts. A conflict only shows that the file's version
+    differed, which says nothing about its value.
     """
     kind = "swap" if one.kind == "swap" else "write"
     return checker.Operation(

@@ -1,10 +1,13 @@
 """Writes to the store during the fault tests. Runs inside a node (``python -c``) until its input ends.
 
-    NAME WAY SEED    WAY is ``fuse`` (through /etc/pve) or ``socket`` (through StoreClient)
+The arguments are NAME, WAY and SEED. WAY is ``fuse`` (through /etc/pve) or ``socket`` (through StoreClient).
 
-Prints two JSON lines for each operation, with the host's monotonic time in seconds: one before it begins, one
-with its outcome. ``done``: acknowledged. ``refused`` and ``conflict``: nothing happened. ``unknown``: it may
-have happened.
+The script prints one JSON line before each operation, and another with the outcome. Both lines have the
+host's monotonic time in seconds. The outcomes are:
+
+- ``done``: the write was acknowledged.
+- ``refused`` or ``conflict``: nothing was written.
+- ``unknown``: the write may or may not have taken effect.
 """
 
 from __future__ import annotations
@@ -23,12 +26,15 @@ from pathlib import Path
 
 ROOT = "/etc/pve"
 EPOCH_S = 15
-"""The writers switch to new shared files at this interval, because the checker needs short histories."""
+"""The interval at which the writers switch to new shared files.
+
+The linearizability checker can only handle a short history for each file.
+"""
 NOTHING_HAPPENED = {errno.EROFS: "refused", errno.EEXIST: "conflict"}
 
 
 class Writer:
-    """Names its operations, chooses them by a seed and reports them."""
+    """The base of both kinds of writer. It names and reports operations, and has a seeded random source."""
 
     def __init__(self, name: str, seed: str) -> None:
         self.name = name
@@ -52,7 +58,10 @@ class Writer:
         return f"{self.name}.{self.number}"
 
     def content(self, name: str) -> bytes:
-        """Returns an unshared file's content: its name, repeated to a typical or, rarely, a large size."""
+        """Returns the content for an unshared file: ``name``, repeated.
+
+        The size is about 50 to 2,000 bytes. One file in a hundred has about 270 kB.
+        """
         size = 270_000 if self.random.random() < 0.01 else self.random.randint(50, 2000)
         return (name + "\n").encode() * (size // (len(name) + 1) + 1)
 
@@ -87,7 +96,7 @@ class Files(Writer):
                 self.replace()
             elif choice < 0.8:
                 self.write(name, "register", self.shared("shared"), name.encode())
-            else:  # only this writer uses the file: a write applied twice would overwrite a later one
+            else:  # use a private file, where a write that is applied twice would visibly undo a later one
                 mine = f"chaos/shared/{int(time.monotonic()) // EPOCH_S}-{name.partition('.')[0]}"
                 self.write(name, "register", mine, name.encode())
             self.ended.wait(self.random.uniform(0.03, 0.2))
@@ -107,7 +116,7 @@ class Files(Writer):
             answered(renaming, "done")
 
     def write(self, name: str, kind: str, path: str, data: bytes) -> str:
-        """Replaces a file and returns the outcome. The change is made, and reported, by close()."""
+        """Overwrite a file and return the outcome. The store commits the change, or fails, at close()."""
         self.begin(name, kind, path, data, value=data.decode() if kind == "register" else None)
         try:
             descriptor = os.open(f"{ROOT}/{path}", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o640)

@@ -1,4 +1,4 @@
-"""Controls the fault tests' writers from outside the nodes, and reads the nodes' contents."""
+"""Controls the writer processes of the fault tests from the host, and reads the contents of each store."""
 
 from __future__ import annotations
 

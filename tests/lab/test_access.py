@@ -1,4 +1,4 @@
-"""Tests that users, permissions, tokens and second factors from one node apply on all nodes at once.
+"""Tests that users, permissions, tokens and second factors apply on all nodes as soon as one node saves them.
 
 The requests come from outside the nodes, over TLS.
 """

@@ -1,4 +1,7 @@
-"""Tests ``pvecm adopt``: with two nodes and a third vote, a node that starts alone waits for an admin."""
+"""Tests ``pvecm adopt`` in a cluster with two nodes and a third vote.
+
+A node that starts without its peer stays read-only until an admin runs this command.
+"""
 
 from __future__ import annotations
 
@@ -61,7 +64,7 @@ async def until(host: ReplicaDriver, writable: bool, members: set[int]) -> None:
 async def test_a_node_that_starts_alone_becomes_writable_after_adopt(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """The third vote is simulated, because this ring has no QDevice."""
+    """Start n2 without n1, and run ``adopt``. The third vote is simulated, as this ring has no QDevice."""
     monkeypatch.setattr("kvorum.store.group.corosync.Ballot", with_a_third_vote)
     monkeypatch.setattr("kvorum.store.group.qdevice_settling.settle_seconds", lambda *_: 0.2)
     with corosync_ring(2) as ring:

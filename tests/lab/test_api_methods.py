@@ -18,11 +18,11 @@ GETS = [m for m in methods() if m.verb == "GET" and not isinstance(m.permission,
 QUERY = {"timeframe": "hour", "schedule": "*/15", "hostname": "198.18.10.2", "path": "storage.cfg"}
 """Values for parameters that must be given."""
 STREAMS = ("/events", "websocket")
-"""Streams have their own tests."""
+"""Parts of the paths of streaming methods. These methods are skipped, because they have their own tests."""
 ON_PURPOSE = frozenset({"/kvorum/cluster/adopt"})
-"""These return an error by design when the cluster is healthy."""
+"""Paths that return an error by design when the cluster is healthy."""
 RUNNING = ("/agent/", "/screenshot")
-"""These need a running guest; test_guest_agent.py and test_consoles.py cover them."""
+"""Parts of the paths that need a running guest. test_guest_agent.py and test_consoles.py cover them."""
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""Tests that a real guest, backed up while it writes and then destroyed, is restored with its data."""
+"""Tests that a real guest can be backed up while it writes, then destroyed, and restored with its data."""
 
 from __future__ import annotations
 

@@ -22,8 +22,8 @@ pytestmark = pytest.mark.timeout(240)
 
 _SAYS = bytes.fromhex(
     "fc"  # cld
-    "e80000 5b"  # call the next line; pop bx: where this code is
-    "83c323"  # add bx, 0x23: where the text is
+    "e80000 5b"  # call the next instruction; pop bx (the address of this code)
+    "83c323"  # add bx, 0x23 (the address of the text)
     "0e 1f"  # push cs; pop ds
     "89de"  # again: mov si, bx
     "ac 84c0 7412"  # character: lodsb; test al, al; jz rest
@@ -33,7 +33,7 @@ _SAYS = bytes.fromhex(
     "ebe9"  # jmp character
     "fb f4 ebe3"  # rest: sti; hlt; jmp again
 )
-"""Machine code that prints the text behind it on the first serial port at each timer tick."""
+"""Machine code that prints a text on the first serial port at each timer tick. The text follows the code."""
 
 
 def system(number: int) -> bytes:

@@ -1,8 +1,8 @@
 """Tests that a cluster change is fully applied or reverted after a power cut or a partition at any step.
 
-The fault hits either of the two nodes involved, and a retry must work. A printed seed chooses the steps;
-KVORUM_WALK_SEED sets it. CI runs three cases. KVORUM_SOAK=1 runs all, and a random seed then decides which
-faults last until the command ends.
+The fault hits either of the two nodes involved, and a retry must work. CI runs three cases, chosen by a seed.
+The test prints the seed, and KVORUM_WALK_SEED sets it. With KVORUM_SOAK=1, all cases run, and a random seed
+decides which faults last until the command ends.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Tests clones of real guests: while running, from templates and to other nodes. Each clone must boot."""
+"""Tests cloning running guests, cloning templates, and cloning to other nodes. Each clone must boot."""
 
 from __future__ import annotations
 
@@ -82,7 +82,10 @@ def test_a_running_guest_is_cloned_and_a_cancelled_clone_leaves_nothing(
 def test_linked_clones_run_on_any_node_and_block_their_templates_removal(
     cluster: Cluster, guest: Maker, clone: Callable[..., int]
 ) -> None:
-    """The disk holds only a boot sector. Its output proves that each of the three clones has the disk."""
+    """Boot three clones of a template whose disk holds only a boot sector.
+
+    The boot sector prints a line, which proves that the clone has the template's disk.
+    """
     vmid = guest("n1", "--serial0", "socket")
     number = str(vmid)
     (cluster.lab.places.shared / "sector.raw").write_bytes(

@@ -27,7 +27,7 @@ pytestmark = [
 ]
 ADDRESS = "198.19.77.7"
 _FREED = 0.8
-"""The minimum share of a deleted file's space that must be freed. The block tables remain."""
+"""The share of a deleted file's space that fstrim must free. It is below 1, as the block tables remain."""
 
 
 def test_cloud_init_applies_the_configuration_to_a_debian_guest(cluster: Cluster, guest: Maker) -> None:
@@ -80,7 +80,10 @@ def test_cloud_init_applies_the_configuration_to_a_debian_guest(cluster: Cluster
 
 
 def _open_network(cluster: Cluster) -> None:
-    """Gives the node and the lab addresses in the guest's network, because the guest has no other route."""
+    """Add addresses in the guest's network to n1 and to the lab's switch.
+
+    The guest has no route to any other network.
+    """
     for place, device, address in (
         ("n1", "vmbr0", "198.19.255.1"),
         ("switch", f"sw{plan.GUEST_NETWORK}", "198.19.255.254"),

@@ -71,7 +71,7 @@ def test_status_matches_corosync_quorumtool_exactly(ring: object) -> None:
 
 
 async def test_new_votes_in_the_store_reach_every_corosync(ring: object, tmp_path: Path) -> None:
-    """One node gets two votes; each node's own follower writes its file and reloads."""
+    """Give one node two votes in the store. Each node must update its corosync.conf and reload Corosync."""
     new = Configuration.read(ring.config().replace("quorum_votes: 1", "quorum_votes: 2", 1)).bumped()
     for number, node in ring.nodes.items():
         paths = Paths.under(tmp_path / node.name)

@@ -12,7 +12,7 @@ _PATH = f"/etc/pve/{_NAME}"
 
 
 def test_a_files_history_is_listed_compared_and_restored(cluster: Cluster) -> None:
-    """The change is made on one node with a shell, and undone on another by the command."""
+    """Change a file with a shell on one node, and undo the change with ``pvecm config`` on another node."""
     cluster.say("n1", "sh", "-c", f"echo first > {_PATH}")
     cluster.say("n1", "sh", "-c", f"echo second > {_PATH}")
 

@@ -1,4 +1,7 @@
-"""Tests display and serial consoles of real guests through another node: sharing, and closing reasons."""
+"""Tests the display and serial consoles of real guests, opened through another node.
+
+This includes sharing a console, and the reason that a client gets when its console closes.
+"""
 
 from __future__ import annotations
 

@@ -130,7 +130,10 @@ async def test_large_messages_arrive_whole_and_larger_ones_are_refused(ring: obj
 
 
 async def test_a_flood_is_held_back_and_nothing_is_lost(ring: object) -> None:
-    """While a peer is frozen the token stops, so the queue fills up regardless of the machine's speed."""
+    """Send messages until Corosync's queue is full, and check that all of them arrive.
+
+    The test freezes a peer, which stops Corosync's token. So the queue fills up even on a fast machine.
+    """
     here, there = Log(), Log()
     ring.set_token(20_000)
     with here.open(ring, 1) as sender, there.open(ring, 3) as receiver:
@@ -296,7 +299,7 @@ def test_a_reload_brings_new_votes_and_a_killed_node_leaves(ring: object) -> Non
 
 
 async def test_messages_arrive_after_a_frozen_peer_is_dropped(ring: object) -> None:
-    """A membership change is under way while node 3 is frozen: sends wait for it and arrive afterwards."""
+    """Send messages while node 3 is frozen. They must arrive after Corosync has dropped that node."""
     here, there = Log(), Log()
     with here.open(ring, 1) as sender, there.open(ring, 2) as receiver:
         await sender.join("kv-frozen")

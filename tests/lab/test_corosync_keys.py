@@ -1,7 +1,7 @@
-"""Checks our table of settings that need a Corosync restart against the installed Corosync.
+"""Tests which settings need a restart of the installed Corosync, and compares the result with our table.
 
-The keys come from corosync.conf(5) and votequorum(5). One reload changes all keys of a group at once. A
-setting counts as applied by the reload if a later restart changes nothing more.
+The settings come from corosync.conf(5) and votequorum(5). Each test changes a group of settings with one
+reload. A setting counts as applied by the reload if a later restart changes nothing more.
 """
 
 from __future__ import annotations
@@ -34,13 +34,13 @@ SAID = {
     "totem.transport": "udpu",
     "totem.version": "3",
 }
-"""Corosync logs that a reload ignores these."""
+"""Settings that a reload ignores, with a message in Corosync's log."""
 UNSAID = {
     "quorum.allow_downscale": "1",
     "quorum.last_man_standing": "1",
     "quorum.wait_for_all": "1",
 }
-"""A reload ignores these silently: votequorum's flags change only after a restart."""
+"""Settings that a reload ignores silently. votequorum's flags change only after a restart."""
 TAKEN = {
     "totem.block_unlisted_ips": "no",
     "totem.cancel_token_hold_on_retransmit": "yes",
@@ -67,11 +67,11 @@ TAKEN = {
     "totem.token_warning": "50",
     "totem.window_size": "60",
 }
-"""A reload applies these, as ``runtime.config`` shows."""
+"""Settings that a reload applies, as Corosync's ``runtime.config`` keys show."""
 
 
 def with_settings(text: str, settings: Mapping[str, str]) -> str:
-    """A configuration with these settings, each in its section."""
+    """Returns the configuration ``text`` with these settings added, each in its section."""
     for key, value in settings.items():
         name, _, setting = key.partition(".")
         text = re.sub(rf"^  {setting}: .*\n", "", text, flags=re.M) if name == "totem" else text
@@ -117,7 +117,7 @@ def test_settings_that_a_reload_logs_as_ignored_are_in_the_table() -> None:
             re.findall(r"Modified entry '([\w.]+)' in corosync.conf cannot be changed", ring.output(1))
         )
         assert said == SAID.keys() <= AT_START.keys()
-        unread = {"totem.version"}  # we reject a file with another version earlier
+        unread = {"totem.version"}  # our parser rejects any other value before the comparison
         told = ignored(old, Configuration.read(put(ring, {k: v for k, v in SAID.items() if k not in unread})))
         assert {line.split(" ")[0] for line in told} == SAID.keys() - unread
 

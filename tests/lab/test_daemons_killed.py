@@ -1,4 +1,4 @@
-"""Tests that running guests survive when our daemons are killed or upgraded, and are managed again."""
+"""Tests that guests keep running when our daemons are killed or upgraded, and can be managed afterwards."""
 
 from __future__ import annotations
 
@@ -75,7 +75,11 @@ def test_a_guest_survives_a_killed_daemon_and_is_managed_again(
 
 @pytest.mark.timeout(240)
 def test_a_hung_store_is_restarted_and_the_other_nodes_continue(cluster: Cluster) -> None:
-    """All members wait for the store while its Corosync lives, until systemd's watchdog (20 s, here 4)."""
+    """Freeze the store on n3, and check that a write on n1 still completes.
+
+    Corosync keeps running on n3, so all members wait for the frozen store until systemd's watchdog restarts
+    it. The test shortens the watchdog's timeout from 20 s to 4 s.
+    """
     drop_in = "/run/systemd/system/pve-cluster.service.d/watchdog.conf"
     cluster.say("n3", "mkdir", "-p", drop_in.rpartition("/")[0])
     cluster.say("n3", "tee", drop_in, input="[Service]\nWatchdogSec=4\n")
@@ -99,7 +103,7 @@ def test_a_hung_store_is_restarted_and_the_other_nodes_continue(cluster: Cluster
 
 @pytest.mark.timeout(240)
 def test_an_interrupted_start_completes_or_leaves_no_process(cluster: Cluster, guest: Maker) -> None:
-    """The daemon is killed a little later into the start each time."""
+    """Kill pvedaemon while it starts a guest, a little later in each round."""
     vmid = guest("n2", "--scsi0", "local:0.01,format=qcow2", "--net0", "virtio,bridge=vmbr0")
     for delay_ms in (0, 15, 35, 60):
         cluster.say("n2", "systemctl", "reset-failed", "pvedaemon")  # else systemd waits longer each time

@@ -1,4 +1,7 @@
-"""Tests orderly restarts: tasks and their logs survive pveproxy, and no client can delay a stop."""
+"""Tests orderly restarts of the daemons.
+
+Tasks and their logs must survive a restart of pveproxy. No client may delay a daemon's shutdown.
+"""
 
 from __future__ import annotations
 
@@ -83,7 +86,7 @@ def test_a_client_that_hangs_does_not_hold_up_a_restart(cluster: Cluster, guest:
 
 
 def test_a_running_task_and_its_log_survive_pveproxy(cluster: Cluster, guest: Maker) -> None:
-    """The task is unaffected, and its log can be followed to the end after the restart."""
+    """Restart pveproxy during a task. The task must continue, and its log must be readable to the end."""
     vmid, sent = guest("n2", "--memory", "32"), headers(cluster)
     cluster.say("n2", "qm", "start", str(vmid))
     path = f"/api2/json/nodes/n2/qemu/{vmid}/status/shutdown"

@@ -1,4 +1,7 @@
-"""Tests that requests to a powered-off or frozen node fail with 595 within 3 s, and other nodes work."""
+"""Tests that requests to a powered-off or frozen node fail with HTTP status 595 within 3 s.
+
+The other nodes must keep working.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ def cookie(cluster: Cluster) -> str:
 
 @pytest.fixture
 def slow(cluster: Cluster) -> Iterator[str]:
-    """Yields a path on n3 that hangs while its pvedaemon is stopped and its pveproxy runs."""
+    """An API path on n3 that hangs if the test freezes n3's pvedaemon but leaves its pveproxy running."""
     yield "/api2/json/nodes/n3/syslog"
     cluster.lab.recover()
     cluster.run("n3", "systemctl", "kill", "-s", "CONT", "--kill-whom=main", "pvedaemon")
@@ -43,7 +46,10 @@ def timed(cluster: Cluster, path: str, cookie: str, node: str = "n1") -> tuple[A
 
 
 def soon(cluster: Cluster, killed: Callable[[], float]) -> None:
-    """Checks that ``killed`` reports a time below ``SOON_S``. Allows three tries for a busy host."""
+    """Check that the slowest answer after a fault takes less than ``SOON_S``.
+
+    ``killed`` injects the fault and returns that time. It gets three tries, because the host may be busy.
+    """
     slowest_s = [killed()]
     while slowest_s[-1] >= SOON_S:
         assert len(slowest_s) < 3, slowest_s
@@ -84,7 +90,7 @@ def test_a_request_that_began_before_is_595_within_three_seconds_of_the_death(
             asked: list[Future[tuple[Answer, float]]] = [
                 pool.submit(timed, cluster, slow, cookie, node) for node in ("n1", "n1", "n2")
             ]
-            time.sleep(4)  # a slow node is waited for while it answers liveness probes
+            time.sleep(4)  # requests keep waiting as long as n3 answers liveness probes
             assert not any(one.done() for one in asked), [one.result() for one in asked if one.done()]
             getattr(cluster.lab, fault)("n3")
             died = time.monotonic()  # taken afterwards: the lab's own delay must not count
@@ -101,7 +107,7 @@ def test_a_request_that_began_before_is_595_within_three_seconds_of_the_death(
 def test_the_page_keeps_working_on_the_other_nodes(
     cluster: Cluster, cookie: str, fault: str, record: Callable[[str], None] = print
 ) -> None:
-    """The requests that the page polls are answered throughout the node's failure."""
+    """Check that n1 and n2 keep answering the page's requests while n3 fails."""
     getattr(cluster.lab, fault)("n3")
     died, slowest = time.monotonic(), 0.0
     offline: set[str] = set()
@@ -127,7 +133,10 @@ def test_the_page_keeps_working_on_the_other_nodes(
 
 
 def test_the_first_write_request_reaches_a_rebooted_node(cluster: Cluster) -> None:
-    """The rebooted node has lost the old connections, and its peers were never notified of that."""
+    """Send a write request to n3 after a power cut.
+
+    The other nodes still hold connections to n3, and don't know that these connections are dead.
+    """
     change = ("pvesh", "create", "/nodes/n3/services/pveproxy/reload")
     cluster.say("n1", *change)
     cluster.lab.cut("n3")
@@ -137,7 +146,7 @@ def test_the_first_write_request_reaches_a_rebooted_node(cluster: Cluster) -> No
 
 
 def test_a_dead_nodes_tasks_stay_in_the_lists(cluster: Cluster, cookie: str) -> None:
-    """They stay in the cluster's list and in the node's list, which other nodes then serve from memory."""
+    """Check the task lists of the cluster and of a dead node. The other nodes serve both from memory."""
     cluster.say("n3", "pvesh", "create", "/nodes/n3/services/pveproxy/reload")
     listed = cluster.get("n3", "/nodes/n3/tasks")
     assert isinstance(listed, list)

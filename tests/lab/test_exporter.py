@@ -51,7 +51,8 @@ def lacking(text: str, machine: str, storages: set[str]) -> dict[str, set[str]]:
 def test_every_collector_finds_nodes_guests_and_storages(
     cluster: Cluster, guest: Maker, clients_in_the_lab: None, node: str
 ) -> None:
-    network = ("--net0", "virtio,bridge=vmbr0", "--boot", "order=net0")  # its firmware sends and receives
+    # The network boot gives the guest some traffic in both directions.
+    network = ("--net0", "virtio,bridge=vmbr0", "--boot", "order=net0")
     vmid = guest("n2", "--memory", "32", "--onboot", "1", "--scsi0", "local:0.01", *network)
     cluster.say("n2", "qm", "start", str(vmid))
     cluster.say("n2", "python3", "-c", _SAY)

@@ -189,7 +189,7 @@ async def test_a_guests_id_exists_once_in_the_cluster(face: Face, script: str, g
 
 
 async def test_only_one_of_two_editors_creates_the_same_guest(face: Face) -> None:
-    """Both create the file before either commits it. The second is refused when it writes."""
+    """Open two new files for the same guest id before either is committed. The second write must fail."""
     await face.sh("mkdir -p nodes/n2/qemu-server", check=True)
     done = await face.sh(
         "exec 3>qemu-server/100.conf 4>nodes/n2/qemu-server/100.conf; echo 1 >&3; echo 2 >&4; echo $?"
@@ -314,7 +314,7 @@ async def test_a_lock_is_taken_once_and_broken_only_when_it_was_not_renewed(face
     assert "Permission denied" in (await face.sh("touch -d @0 priv/lock/file-user_cfg")).stderr
     assert "Permission denied" in (await face.sh("mv priv/lock/file-user_cfg priv/lock/other")).stderr
     loop, real = face.host._loop, face.host._loop.time
-    loop.time = lambda: real() + 121  # type: ignore[method-assign]  # as if nobody renewed it for so long
+    loop.time = lambda: real() + 121  # type: ignore[method-assign]  # the lock has now expired
     try:
         await face.sh("touch -d @0 priv/lock/file-user_cfg; mkdir priv/lock/file-user_cfg", check=True)
         assert "Permission denied" in (await face.sh("touch -d @0 priv/lock/file-user_cfg")).stderr

@@ -1,4 +1,4 @@
-"""Tests storages on a real NFS server and a real SMB server, which run in one VM with their clients."""
+"""Tests storages on a real NFS server and a real SMB server. The servers and clients run in one VM."""
 
 from __future__ import annotations
 

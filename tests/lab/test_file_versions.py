@@ -82,7 +82,10 @@ REPLACED: dict[str, tuple[str, list[str | None]]] = {
         python("f = os.open('t', os.O_RDWR | os.O_CREAT); os.unlink('t'); os.write(f, b'a')",
                "assert os.pread(f, 9, 0) == b'a'"), []),
 }  # fmt: skip
-"""Scripts that change ``f`` (initially OLD), with the versions that others see (None: absent)."""
+"""Scripts that change the file ``f``, each with the versions that other readers must see.
+
+The file starts with the content ``OLD``. ``None`` means that the file does not exist.
+"""
 
 
 @pytest.mark.parametrize("name", REPLACED)
@@ -144,7 +147,10 @@ print(len(rest), set(rest) == {0}, os.fstat(f).st_size, open("f").read(), flush=
 async def test_an_open_file_stays_readable_when_another_node_replaces_it(
     face: Face, operations: list[Operation]
 ) -> None:
-    """For the file system, a change through the store's socket is the same as one from another node."""
+    """Replace an open file through the store's socket.
+
+    The file system treats this like a change from another node.
+    """
     await face.client.transact([Write("f", bytes(400_000)), Write("g", b"new\n")])
     async with face.running([sys.executable, "-c", READER]) as process:
         assert await process.line() == "1000"
@@ -178,7 +184,10 @@ EDITED = "edited\n"
 
 
 def at_terminal(argv: list[str], place: Path, home: Path, steps: list[tuple[bytes, bytes]]) -> bytes:
-    """Runs a program in a terminal, types each step's keys when its text appears, and returns all output."""
+    """Run a program in a terminal and return all its output.
+
+    Each step is a pair of a text to wait for and the keys to type next.
+    """
     program, terminal = pty.openpty()
     shell = f"stty rows 24 cols 80; cd {shlex.quote(str(place))} && exec {shlex.join(argv)}"
     process = subprocess.Popen(
@@ -221,7 +230,11 @@ VIM, NANO = _editor("vim", "vim.tiny"), _editor("nano")
 
 @pytest.mark.skipif(VIM is None, reason="vim is not installed: packaging/host-packages names it")
 async def test_vim_writes_the_file_once(face: Face, tmp_path: Path) -> None:
-    """Vim first renames the file to a backup. Below /tmp it would skip that, unlike in /etc/pve."""
+    """Edit a file with Vim, which first renames it to a backup.
+
+    Vim makes no backups below /tmp by default. The test clears ``backupskip``, so that Vim behaves as it does
+    in /etc/pve.
+    """
     assert VIM is not None
     await face.sh("echo old > f", check=True)
     async with face.watched() as seen:

@@ -18,7 +18,7 @@ UEFI = ("--machine", "q35", "--bios", "ovmf")
 
 
 def beside(cluster: Cluster, node: str, vmid: int) -> list[str]:
-    """The programs in the guest's scope that run under its uid."""
+    """Returns the programs in the guest's systemd scope that run under the guest's uid."""
     listed = cluster.say(node, "systemctl", "show", f"{vmid}.scope", "--property", "ControlGroup", "--value")
     script = f"for p in $(cat /sys/fs/cgroup{listed.strip()}/cgroup.procs); do ps -o uid=,comm= -p $p; done"
     rows = [row.split() for row in cluster.say(node, "sh", "-c", script).splitlines()]
@@ -75,7 +75,7 @@ def test_efi_variables_and_tpm_state_migrate_with_the_guest(cluster: Cluster, gu
 
 @pytest.fixture
 def bt(cluster: Cluster) -> Iterator[str]:
-    """n1's btrfs, as a storage."""
+    """A storage on n1's btrfs file system."""
     cluster.say("n1", "pvesm", "add", "btrfs", "bt", "--path", "/mnt/btrfs", "--content", "images")
     yield "bt"
     cluster.say("n1", "pvesm", "remove", "bt")
@@ -166,7 +166,7 @@ def test_hot_plugged_cpus_and_memory_survive_a_migration(cluster: Cluster, guest
 
 
 def limits(cluster: Cluster, node: str, vmid: int) -> tuple[int, ...]:
-    """Returns the scope's CPU quota in microseconds per second, and its CPU weight."""
+    """Returns the CPU quota (microseconds per second) and the CPU weight of the guest's systemd scope."""
     unit = f"/org/freedesktop/systemd1/unit/_{ord(str(vmid)[0]):x}{str(vmid)[1:]}_2escope"
     ask = ("busctl", "get-property", "org.freedesktop.systemd1", unit, "org.freedesktop.systemd1.Scope")
     shown = cluster.say(node, *ask, "CPUQuotaPerSecUSec", "CPUWeight")
@@ -174,7 +174,10 @@ def limits(cluster: Cluster, node: str, vmid: int) -> tuple[int, ...]:
 
 
 def cpus(cluster: Cluster, node: str, vmid: int) -> int:
-    """Counts QEMU's CPUs, because the guest's kernel accepts a new one only under a known hypervisor."""
+    """Returns the number of virtual CPUs according to QEMU.
+
+    The guest can't be asked, because its kernel accepts a hot-plugged CPU only under a hypervisor it knows.
+    """
     return cluster.say(node, "qm", "monitor", str(vmid), "info cpus").count("CPU #")
 
 

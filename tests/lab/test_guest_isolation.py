@@ -1,4 +1,7 @@
-"""Tests guest isolation: QEMU has its own uid, scope and seccomp filter, and can't open others' files."""
+"""Tests that guests are isolated from each other.
+
+Each QEMU has its own uid, systemd scope and seccomp filter, and can't open the files of other guests.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Tests guests on an installed node: crashes are noticed, and errors in input name the place and reason."""
+"""Tests guests on an installed node.
+
+Crashes must be noticed. The error for invalid input must say where the mistake is and what is wrong.
+"""
 
 from __future__ import annotations
 
@@ -74,7 +77,7 @@ def test_importing_a_non_image_is_refused_before_anything_is_written(
 
 
 def test_an_image_with_a_backing_file_is_refused(cluster: Cluster, guest: Maker) -> None:
-    """A backing file would let an image read any file on the node."""
+    """Import an image that has a backing file. Such an image could let a guest read any file on the node."""
     vmid = guest("n1")
     image = "/root/trojan.qcow2"
     cluster.say("n1", "qemu-img", "create", "-q", "-f", "qcow2", "-b", "/etc/shadow", "-F", "raw", image)
@@ -131,7 +134,8 @@ def test_a_crash_is_logged_within_a_second_with_its_last_output(
 ) -> None:
     vmid = guest("n1", "--scsi0", "local:0.01", "--net0", "virtio,bridge=vmbr0")
     logged_s, event_s = [], []
-    while not logged_s or logged_s[-1] > 1.0 or event_s[-1] > 2.0:  # rows are compared once a second
+    # The event gets an extra second, because the daemon looks for changes only once a second.
+    while not logged_s or logged_s[-1] > 1.0 or event_s[-1] > 2.0:
         assert len(logged_s) < 3, f"late three times, so not for a busy host: {logged_s}, {event_s}"
         cluster.say("n1", "qm", "start", str(vmid))
         pid = cluster.pid("n1", vmid)

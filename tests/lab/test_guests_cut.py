@@ -3,8 +3,8 @@
 The operations are clone, template, disk move, snapshot, snapshot deletion, rollback, hibernation and resume.
 The guest must keep its disks' contents and be unlocked, and no leftovers may remain.
 
-A trial run of each operation finds its points. A printed seed chooses among them; KVORUM_WALK_SEED sets it.
-CI runs three cases, KVORUM_SOAK=1 runs all.
+An uninterrupted run of each operation finds the points at which the power can be cut. CI runs three cases,
+chosen by a seed. The test prints the seed, and KVORUM_WALK_SEED sets it. With KVORUM_SOAK=1, all cases run.
 """
 
 from __future__ import annotations

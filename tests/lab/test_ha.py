@@ -27,7 +27,7 @@ async def main():
 
 asyncio.run(main())
 """
-"""Removes the reports of a node's stopped daemons, which would stay for 30 s."""
+"""A script that removes the status reports of a node's stopped HA daemons, which would stay for 30 s."""
 
 
 @pytest.fixture(scope="module")
@@ -96,7 +96,7 @@ def bring_to(cluster: Cluster, node: str) -> None:
 
 
 def runs_elsewhere(cluster: Cluster, lost: str) -> None:
-    """Wait until the guest has been taken over from a node that is lost."""
+    """Wait until another node has taken over the guest from the node ``lost``."""
     node = next(name for name in NODES if name != lost)
     cluster.until(
         node,
@@ -115,7 +115,7 @@ def back(cluster: Cluster) -> None:
     cluster.settled(timeout_s=90)
     cluster.until_gone("n1", "/etc/pve/ha/fence/*", timeout_s=60)
     cluster.until("n1", f"ha-manager status | grep -q 'vm:{VMID} .*, started)'", timeout_s=90)
-    while not (found := runs_on(cluster)):  # the node that was reset is about to start it
+    while not (found := runs_on(cluster)):  # the node that was reset is about to start the guest
         assert time.monotonic() < end + 90
         time.sleep(0.2)
     assert len(found) == 1
@@ -216,7 +216,7 @@ def test_a_frozen_node_is_reset_and_its_guest_runs_once(ha: Cluster) -> None:
 
 
 def booted(cluster: Cluster, node: str) -> bool:
-    """Returns whether the node is running and has rebooted since the marker file was created."""
+    """Returns whether the node is running and has rebooted since the test created /run/before-the-reboot."""
     if not up(cluster, node):
         return False
     try:
@@ -226,12 +226,12 @@ def booted(cluster: Cluster, node: str) -> bool:
 
 
 def up(cluster: Cluster, node: str) -> bool:
-    """Whether a machine runs."""
+    """Returns whether the node's machine is running."""
     return any(m["name"] == node and m["state"] == "running" for m in cluster.lab.status()["machines"])
 
 
 def resets(cluster: Cluster, node: str) -> int:
-    """How often the node's watchdog has reset it."""
+    """Returns how often the watchdog has reset the node."""
     return next(int(m["resets"]) for m in cluster.lab.status()["machines"] if m["name"] == node)
 
 
@@ -277,7 +277,7 @@ def test_a_guest_with_local_disks_is_recovered_from_its_replica(ha: Cluster) -> 
         assert f"vm:{vmid} continued from its replica" in ha.run("n1", "ha-manager", "status").stderr
         ha.lab.power("n3")
         back(ha)
-        # The job copies to n3 now, and sends the differences.
+        # The job now replicates from n2 to n3, and sends only the differences.
         ha.until("n2", f"pvesr run {job}", timeout_s=60)
         ha.until("n2", f"test ! -e /etc/pve/ha/failover/{vmid}")
         assert f"local:{vmid}/vm-{vmid}-replica-0-scsi0" in ha.say("n3", "qm", "disk", "leftovers")

@@ -10,7 +10,7 @@ from lab_cluster import SHARED, Cluster, Maker
 
 @pytest.fixture
 def clean(cluster: Cluster) -> Iterator[Cluster]:
-    """The cluster. Its HA files are removed after the test, before the guests are."""
+    """The cluster. After the test, its HA configuration is removed before the test's guests are removed."""
     yield cluster
     cluster.say(
         "n1", "sh", "-c", "rm -f /etc/pve/ha/resources.cfg /etc/pve/ha/rules.cfg /etc/pve/ha/groups.cfg"

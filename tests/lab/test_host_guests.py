@@ -18,7 +18,7 @@ pytestmark = pytest.mark.timeout(300)
 
 
 def tasks(cluster: Cluster, node: str, kind: str) -> list[dict[str, object]]:
-    """The tasks of a kind that ended on a node, the newest first."""
+    """Returns a node's finished tasks of one kind, the newest first."""
     found = cluster.get(node, f"/nodes/{node}/tasks")
     assert isinstance(found, list)
     return [task for task in found if task["type"] == kind]

@@ -87,7 +87,7 @@ class Guest:
             self._text += more
 
     def counts(self) -> list[int]:
-        """Every count on the serial console so far."""
+        """Returns all counter values that the guest has printed on its serial console so far."""
         return [int(m[1]) for line in self.lines if (m := re.search(r"^count (\d+)$", line))]
 
     def answer(self) -> dict[str, object]:

@@ -1,4 +1,7 @@
-"""Tests kernel cache invalidation under load: nothing hangs, and no reader sees mixed or older content."""
+"""Tests the invalidation of the kernel's cache for /etc/pve under load.
+
+Nothing may hang. No reader may see a mix of two versions, or go back to an older version.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +47,10 @@ print(reads, min(newest.values()), flush=True)
 
 
 def step(number: int) -> list[Operation]:
-    """Returns the operations that update every file, alternately by a write and by a rename."""
+    """Returns the operations that update every file.
+
+    An even ``number`` writes the files directly. An odd one replaces them by a rename.
+    """
     content = f"{number:08d}".encode() * WORDS
     operations: list[Operation] = []
     for file in range(FILES):

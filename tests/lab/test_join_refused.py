@@ -1,4 +1,4 @@
-"""Tests that a refused join gives its reason and changes nothing, and that a node can bring its guests.
+"""Tests that a refused join gives its reason and changes nothing, and that a node can join with guests.
 
 n1 and n2 form a cluster, n3 is a separate cluster, and n4 tries to join.
 """
@@ -79,7 +79,7 @@ def four(make_module_lab: Callable[[Plan], Lab]) -> Cluster:
 
 @contextmanager
 def unchanged(cluster: Cluster, *nodes: str) -> Iterator[None]:
-    """Assert that nothing changes meanwhile on these nodes."""
+    """Assert that nothing changes on these nodes during the block."""
     before = state(cluster, *nodes)
     yield
     assert state(cluster, *nodes) == before
@@ -216,7 +216,10 @@ def test_a_node_with_guests_is_refused_and_can_bring_them_by_mv(four: Cluster) -
 
 
 def test_keep_guests_brings_guests_and_their_storage_in_one_step(four: Cluster) -> None:
-    """``--keep-guests`` imports what the cluster lacks, and lists conflicts before it changes anything."""
+    """Join with ``--keep-guests``, which imports the guests and storages that the cluster lacks.
+
+    It must list any conflicts before it changes anything.
+    """
     four.say("n3", "pvecm", "leave")
     four.until("n3", "touch /etc/pve/alone 2>/dev/null && rm /etc/pve/alone", 40)
     four.say("n3", "sh", "-c", "mkdir /mnt/fast && pvesm add dir fast --path /mnt/fast --content images")

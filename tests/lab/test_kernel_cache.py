@@ -124,9 +124,10 @@ async def test_the_kernels_view_matches_the_store_after_random_operations(face: 
 
 
 async def assert_told(program: Running, way: str, name: str, there: Callable[[], object], after: str) -> None:
-    """Waits until the program sees the store's content, and fails after ``TOLD_S``.
+    """Wait until the program reads the same content as the store has. Fails after ``TOLD_S``.
 
-    The store is read again each time, because a file that was only truncated is committed after its close.
+    Each try reads the store again, because its content may still change. A file that was truncated without a
+    write is committed only after close() has returned.
     """
     deadline = asyncio.get_running_loop().time() + TOLD_S
     while (shown := await ask(program, way, name)) != (now := there()):
@@ -135,7 +136,10 @@ async def assert_told(program: Running, way: str, name: str, there: Callable[[],
 
 @pytest.mark.parametrize("opened", ["before", "meanwhile"])
 async def test_a_page_mapped_during_a_write_does_not_stay_stale(face: Face, opened: str) -> None:
-    """The mapping loads the old content into the part of the page that is not written yet."""
+    """Map a file while another program is writing it, and check that the mapping shows the final content.
+
+    At first, the mapping fills the unwritten part of the memory page with the file's old content.
+    """
     await face.sh("yes old | head -c 4096 > a", check=True)
     argv = [sys.executable, "-c", PROGRAM]
     async with face.running(argv) as writer, face.running(argv) as reader:

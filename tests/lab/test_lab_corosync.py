@@ -10,7 +10,7 @@ pytestmark = thorough
 
 @pytest.fixture
 def corosync(cluster):
-    """The product's own cluster: two links, all nodes members."""
+    """A cluster that Kvorum has formed, with two links and all nodes as members."""
     return cluster.lab
 
 

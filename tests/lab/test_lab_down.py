@@ -1,4 +1,4 @@
-"""Tests that ``down`` leaves nothing behind, however the lab ended."""
+"""Tests that ``kvorum lab down`` leaves nothing behind, no matter how the lab ended."""
 
 import json
 import os
@@ -35,7 +35,7 @@ def traces(directory):
 
 
 def host_links():
-    """Returns the host's interfaces and namespaces with lab names. Those of other programs are ignored."""
+    """Returns the host's network interfaces and namespaces that are named like a lab's, such as ``sw0``."""
     names = {p.name for p in Path("/sys/class/net").iterdir()}
     named = {p.name for p in Path("/run/netns").iterdir()} if Path("/run/netns").exists() else set()
     return {name for name in names | named if re.fullmatch(r"sw\d|[np]\d+(-\d)?", name)}
@@ -123,7 +123,7 @@ def test_a_reboot_from_inside_comes_back(clean, make_lab):
     lab.exec("n1", ["touch", "/run/before"], check=True)
     lab.exec("n1", ["systemctl", "reboot"], check=True)
     end = time.monotonic() + 60
-    while time.monotonic() < end:  # the machine's end and its boot have no event outside the lab
+    while time.monotonic() < end:  # poll: the lab has no event for a shutdown or a boot
         try:
             if lab.exec("n1", ["test", "-e", "/run/before"], timeout_s=30).returncode == 1:
                 return

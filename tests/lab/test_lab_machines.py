@@ -20,7 +20,10 @@ def test_exec_passes_input_output_and_exit_status(lab):
 
 
 def test_exec_returns_after_its_command_was_stopped_and_continued(lab):
-    """A shutdown sends STOP and CONT to all processes. The waiting exec must not stay stopped."""
+    """Stop and continue a command, and check that ``lab.exec`` does not stay stopped.
+
+    This happens at a node's shutdown, which sends SIGSTOP and SIGCONT to all processes.
+    """
     stopped = lab.popen("n1", ["sh", "-c", "echo $$; kill -STOP $$; exit 5"], stdout=subprocess.PIPE)
     try:
         pid = int(stopped.stdout.readline())
@@ -61,7 +64,10 @@ def test_each_node_is_a_debian_13_of_its_own(lab):
 
 
 def test_no_process_in_a_node_may_set_the_clock_even_through_exec(lab):
-    """Reads the capability sets, because a real attempt would set the host's clock if this were broken."""
+    """Check that processes in a node lack CAP_SYS_TIME.
+
+    The test does not try to set the clock, because a successful attempt would change the host's clock.
+    """
     for process in ("1", "self"):
         text = lab.exec("n1", ["cat", f"/proc/{process}/status"]).stdout
         for name in ("CapPrm", "CapEff", "CapBnd", "CapAmb", "CapInh"):
@@ -70,9 +76,10 @@ def test_no_process_in_a_node_may_set_the_clock_even_through_exec(lab):
 
 
 def _destroy(lab, node, dataset):
-    """Destroys a mounted ZFS file system, retrying while zfs-fuse reports it busy after its own unmount.
+    """Destroy a mounted ZFS file system.
 
-    There is no event for the release, and polling is no slower than waiting.
+    zfs-fuse may report the file system as busy for a while after it has unmounted it. No event says when this
+    ends, so the function retries. That is no slower than waiting.
     """
     end = time.monotonic() + 20
     while (done := lab.exec(node, ["zfs", "destroy", "-r", dataset])).returncode:
@@ -152,7 +159,7 @@ def test_a_frozen_node_runs_nothing_until_it_is_thawed(lab):
             lab.exec("n3", ["true"])
         probe = lab.exec(
             "n1", ["ping", "-c", "1", "-W", "1", "198.18.10.3"]
-        )  # the kernel still answers for it
+        )  # the kernel still answers pings for a frozen node
         assert probe.returncode == 0
         thawed_at = time.time_ns()
         lab.thaw("n3")
@@ -165,7 +172,11 @@ def test_a_frozen_node_runs_nothing_until_it_is_thawed(lab):
 
 
 def test_a_node_freezes_while_a_process_waits_for_its_fuse_mount(lab):
-    """The kernel never reports such a group as frozen. A lab that relied on that could not thaw it."""
+    """Freeze and thaw a node in which a process is blocked on /etc/pve.
+
+    The kernel never reports such a node's cgroup as frozen. If the lab relied on the kernel's report, it
+    could not thaw the node.
+    """
     store = ["systemctl", "kill", "--kill-whom=main", "pve-cluster"]
     lab.exec("n3", [*store, "--signal=STOP"], check=True)
     waiting = lab.popen("n3", ["cat", "/etc/pve/.members"], stdout=subprocess.PIPE)

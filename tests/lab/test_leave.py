@@ -14,7 +14,7 @@ from kvorum.lab.plan import Plan
 if TYPE_CHECKING:
     from kvorum.lab import Lab
 
-# Key files are excluded, because their random text may contain the name.
+# Lists the traces of n3. Key files are excluded, because their random text may contain "n3".
 _TRACES = (
     "grep -rIl --exclude-dir=n3 --exclude=removed-nodes.json --exclude='*.key' -w n3 "
     "/etc/pve/corosync.conf /etc/pve/*.cfg /etc/pve/priv /etc/corosync/corosync.conf; "
@@ -29,7 +29,10 @@ _PAGE = (
 
 @pytest.fixture(scope="module")
 def three(make_module_lab: Callable[[Plan], Lab]) -> Cluster:
-    """A cluster of this module's own, since nodes leave it. Each test but the last joins them again."""
+    """A separate cluster for this module, because its tests remove nodes.
+
+    Every test except the last one joins the removed nodes again.
+    """
     return form(make_module_lab(Plan(3)))
 
 

@@ -1,4 +1,7 @@
-"""Tests features that only some hosts support (see CONTRIBUTING.md). Other hosts skip with the reason."""
+"""Tests features that only some hosts support (see CONTRIBUTING.md).
+
+On other hosts, the tests are skipped.
+"""
 
 from __future__ import annotations
 

@@ -92,9 +92,10 @@ def test_a_zfs_volume_storage_passes_the_storage_checks(zfs_kernel: Vm, sparse: 
 
 
 def test_the_firmware_finds_its_variables_on_a_zfs_volume(zfs_kernel: Vm) -> None:
-    """A volume's size is a multiple of 1 MiB.
+    """Check that the UEFI variables are mapped at the right address, although their volume is too large.
 
-    QEMU maps the whole block node right below the firmware code.
+    A ZFS volume's size is a multiple of 1 MiB. QEMU maps the whole block node directly below the firmware
+    code, so the extra bytes would shift the variables.
     """
     zfs_kernel.shell(f"zfs list tank/vms >/dev/null 2>&1 || {{ {ZFS} }}")
     shown = zfs_kernel.python(PFLASH)
@@ -102,7 +103,10 @@ def test_the_firmware_finds_its_variables_on_a_zfs_volume(zfs_kernel: Vm) -> Non
 
 
 def test_a_disk_of_odd_size_is_mirrored_to_a_zfs_volume(zfs_kernel: Vm) -> None:
-    """QEMU refuses a target whose size differs from the source's."""
+    """Mirror a disk to a larger ZFS volume.
+
+    The target's block node must have the source's size, or QEMU refuses the mirror.
+    """
     zfs_kernel.shell(f"zfs list tank/vms >/dev/null 2>&1 || {{ {ZFS} }}")
     told = zfs_kernel.python(MIRROR)
     assert "BLOCK_JOB_READY" in told and "error" not in told, told

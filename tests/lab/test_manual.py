@@ -1,7 +1,7 @@
-"""Runs the manual's commands on real nodes, page by page. Only commands whose prompt names a node run.
+"""Runs the manual's commands on real nodes, page by page.
 
-The test starts with three fresh nodes, like a reader. The output that a page shows must appear too; ``…``
-matches anything.
+A command runs only if its prompt names a node, as in ``n1# qm list``. Like a reader, the test starts with
+three fresh nodes. Each command must print the output that the page shows, where ``…`` matches anything.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ ORDER = (
 """The pages in order; each builds on the previous ones."""
 
 _ADDRESSES = {"192.0.2.": "198.18.10.", "198.51.100.": "198.18.11."}
-"""The networks of the manual (RFC 5737) and those of the lab."""
+"""Maps the manual's example networks (RFC 5737) to the lab's networks."""
 _PREPARED = {
     "install": """
 mkdir -p /root/.ssh /mnt/data /mnt/nas /var/lib/vz/template/iso
@@ -61,7 +61,7 @@ fi
 qm create 100 --memory 64 --scsi0 shared:1
 """,
 }
-"""Scripts that set up on n1 what a page assumes and the previous pages did not create."""
+"""A script for each page that needs more than the previous pages have set up. It runs on n1 first."""
 
 _DAEMON_IS_NEW = (
     "test $(systemctl show -P ActiveEnterTimestamp --timestamp=unix pvedaemon | tr -d @) "
@@ -124,7 +124,7 @@ def _run(nodes: Cluster, shown: Shown) -> None:
 
 
 def _missing(expected: Iterable[str], printed: Iterable[str]) -> str:
-    """Returns the first expected line that was not printed in order, or an empty string."""
+    """Returns the first expected line that is missing or out of order in the output, or an empty string."""
     rest = iter(printed)
     for line in expected:
         pattern = re.escape(line.strip()).replace("…", ".*")

@@ -1,4 +1,7 @@
-"""Tests migration between real nodes. A failed one must leave the guest running and the target clean."""
+"""Tests migration between real nodes.
+
+A failed migration must leave the guest running on the source, and nothing behind on the target.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,8 @@ def move(cluster: Cluster) -> Callable[..., str]:
         assert re.search(r"migration finished .*downtime \d+ ms", text)
         assert cluster.owner(vmid) == [target]
         assert cluster.status(target, vmid) == "running"
-        cluster.until_gone(source, f"/run/qemu-server/{vmid}.pid")  # the command does not wait
+        # qm migrate does not wait for the source's QEMU to exit.
+        cluster.until_gone(source, f"/run/qemu-server/{vmid}.pid")
         assert not cluster.lives(source, pid)
         assert qmp_status(cluster, target, vmid) == "running"
         return text
@@ -47,7 +51,10 @@ def qmp_status(cluster: Cluster, node: str, vmid: int) -> object:
 
 
 def stays(cluster: Cluster, vmid: int, pid: int, target: str, *, source: str = "n1") -> None:
-    """Asserts that the same process runs the unlocked guest at the source, and that the target is clean."""
+    """Assert that the guest is unlocked and still runs as process ``pid`` on the source.
+
+    Nothing of the guest may be left on the target.
+    """
     assert cluster.lives(source, pid)
     assert cluster.owner(vmid) == [source]
     assert qmp_status(cluster, source, vmid) == "running"
@@ -62,14 +69,14 @@ def fill(cluster: Cluster, vmid: int, mib: int = 64) -> None:
 
 
 def peers(cluster: Cluster, node: str, pid: int) -> set[str]:
-    """The addresses that a guest's QEMU is connected to."""
+    """Returns the addresses that a guest's QEMU is connected to."""
     lines = cluster.say(node, "ss", "-Htnp", "state", "established").splitlines()
     return {line.split()[3].rpartition(":")[0] for line in lines if f"pid={pid}," in line}
 
 
 @contextmanager
 def second_network(cluster: Cluster) -> Iterator[None]:
-    """Sets the cluster's migration network to that of link 1 during the block."""
+    """Make migrations use the network of link 1 during the block."""
     cluster.say("n1", "pvesh", "set", "/cluster/options", "--migration", "secure,network=198.18.11.0/24")
     yield
     cluster.say("n1", "pvesh", "set", "/cluster/options", "--delete", "migration")
@@ -231,7 +238,10 @@ def test_the_guest_stays_at_the_source_when_the_target_dies_midway(
 
 
 def test_a_writing_guest_continues_when_the_target_loses_power(cluster: Cluster, guest: Maker) -> None:
-    """Once the disks are in sync, each write waits for the target, which no longer answers."""
+    """Cut the target's power once the disks are in sync, and check that the guest can write again.
+
+    At that stage, each of the guest's writes waits for the target, which no longer answers.
+    """
     vmid = guest("n1", *GUEST_OS, "--virtio1", "local:0.0157,format=raw")
     boot(cluster, vmid)
     command = ("qm", "migrate", str(vmid), "n2", "--online", "1", "--with-local-disks", "1")
@@ -251,12 +261,12 @@ def test_a_writing_guest_continues_when_the_target_loses_power(cluster: Cluster,
 
 
 def last_write(cluster: Cluster, vmid: int) -> float:
-    """When the guest last wrote to its local disk, in seconds."""
+    """Returns the Unix time of the guest's last write to its local disk."""
     return float(cluster.say("n1", "stat", "-c", "%.9Y", f"/var/lib/vz/images/{vmid}/vm-{vmid}-disk-0.raw"))
 
 
 def boot(cluster: Cluster, vmid: int) -> None:
-    """Starts a guest from the test image and waits until it counts, so that its memory has content."""
+    """Start a guest from the test image, and wait until its counter runs. Its memory then has content."""
     shutil.copyfile(build(), cluster.lab.places.shared / "pulse.qcow2")
     target = ("--format", "qcow2", "--target-disk", "virtio0")
     cluster.say("n1", "qm", "importdisk", str(vmid), "/mnt/shared/pulse.qcow2", SHARED, *target)
@@ -287,7 +297,10 @@ print(int(found[1]))
 def test_a_daemon_killed_in_the_middle_costs_at_most_the_migration(
     cluster: Cluster, guest: Maker, unit: str, where: str
 ) -> None:
-    """The guest runs intact on one node, leaves nothing on the other, and can be migrated again."""
+    """Kill a daemon during a migration.
+
+    The guest must run intact on one node and leave nothing on the other. A second migration must work.
+    """
     vmid = guest("n1", "--scsi0", "local:0.0625,format=qcow2")
     fill(cluster, vmid)
     cluster.say("n1", "qm", "start", str(vmid))
@@ -316,7 +329,11 @@ def test_a_daemon_killed_in_the_middle_costs_at_most_the_migration(
 def test_a_foreign_volume_stays_and_a_pending_cloud_init_drive_migrates(
     cluster: Cluster, guest: Maker
 ) -> None:
-    """Covers a Kubernetes CSI volume, a pending cloud-init drive, and a file of that name at the target."""
+    """Migrate a guest with unusual volumes.
+
+    A volume of another VM, as Kubernetes CSI attaches it, blocks the migration and must never be deleted. A
+    pending cloud-init drive must migrate, even if the target already has a file with the drive's name.
+    """
     vmid = guest("n1", "--scsihw", "virtio-scsi-single")
     foreign, drive = "9998/vm-9998-pvc-bb.raw", f"{vmid}/vm-{vmid}-cloudinit.raw"
     images = "/var/lib/vz/images"
@@ -346,7 +363,10 @@ def test_a_foreign_volume_stays_and_a_pending_cloud_init_drive_migrates(
 
 
 def test_a_disk_with_a_pending_change_is_resized_and_moved(cluster: Cluster, guest: Maker) -> None:
-    """The cloud-init drive has the name that Proxmox VE would give it."""
+    """Resize and move a disk that has pending options.
+
+    The guest also has a cloud-init drive with the name that Proxmox VE would give it.
+    """
     vmid = guest("n1", "--scsihw", "virtio-scsi-single", "--scsi1", "local:0.01,format=qcow2")
     drive = f"local:{vmid}/vm-{vmid}-cloudinit.qcow2"
     cluster.say("n1", "sh", "-c", f"echo 'ide2: {drive},media=cdrom' >> /etc/pve/qemu-server/{vmid}.conf")

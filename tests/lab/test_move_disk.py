@@ -38,7 +38,7 @@ def moves(formed: Cluster) -> Iterator[Cluster]:
 
 
 def volumes(cluster: Cluster, vmid: int) -> set[str]:
-    """All volumes of a guest on n1, as the storages list them."""
+    """Returns all volumes of a guest on n1, as the storages list them."""
     found = set()
     for name in ("local", "bt", "zp", "small"):
         shown = cluster.say("n1", "pvesm", "list", name, "--vmid", str(vmid)).splitlines()[1:]
@@ -47,7 +47,7 @@ def volumes(cluster: Cluster, vmid: int) -> set[str]:
 
 
 def named(cluster: Cluster, vmid: int) -> set[str]:
-    """All volumes that a guest's configuration names."""
+    """Returns all volumes that a guest's configuration refers to."""
     lines = cluster.say("n1", "qm", "config", str(vmid)).splitlines()
     drives = [line.partition(": ")[2].partition(",")[0] for line in lines if f"-{vmid}-disk-" in line]
     return set(drives)

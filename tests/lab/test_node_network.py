@@ -55,7 +55,11 @@ SOAK = bool(os.environ.get("KVORUM_SOAK"))
 REVERT_S = 10
 APPLY_MS = 90_000
 DONE = ("OK", "WARNINGS: 1")
-"""In a container, ifupdown2 exits with 1 because of missing features, not because of an interface."""
+"""The task statuses that count as success.
+
+In a container, ifupdown2 exits with 1 because some features are missing. This gives a warning, although all
+interfaces work.
+"""
 
 
 class Client:

@@ -12,7 +12,7 @@ from lab_cluster import Cluster, Maker, address
 
 PORT = 9099
 TOLD_S = 60.0
-"""The nodes check their storages every 30 s."""
+"""The time limit for a notification to arrive. The nodes check their storages only every 30 s."""
 _SERVER = """
 import http.server, pathlib, sys
 class Hook(http.server.BaseHTTPRequestHandler):

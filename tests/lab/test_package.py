@@ -41,7 +41,10 @@ def content(deb: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def uncompressed(content: Path) -> Path:
-    """The package without compression, because the tests install it many times."""
+    """An uncompressed copy of the package.
+
+    It saves time, because the tests install the package many times.
+    """
     target = content.with_name("kvorum.deb")
     subprocess.run(["dpkg-deb", "--build", "-Znone", content, target], check=True, capture_output=True)
     return target
@@ -90,12 +93,16 @@ def test_the_package_has_the_page_and_the_completions(content: Path) -> None:
 
 @thorough
 def test_two_builds_are_equal(tmp_path: Path) -> None:
-    """The builds are uncompressed, because xz is deterministic and takes longer than all other steps."""
+    """Build the package twice and compare the results.
+
+    The builds skip xz, which is deterministic anyway and takes longer than all other steps.
+    """
     build = (
         "import sys; from pathlib import Path; sys.path.insert(0, 'packaging'); "
         "import os, build_deb; os.umask(int(sys.argv[2], 8)); build_deb.build(Path(sys.argv[1]), ['-Znone'])"
     )
-    epoch = {"SOURCE_DATE_EPOCH": "1700000000"}  # otherwise a commit during the test would change it
+    # Fix the timestamp. Otherwise a commit during the test could give the builds different ones.
+    epoch = {"SOURCE_DATE_EPOCH": "1700000000"}
     builds = [
         subprocess.Popen(
             [sys.executable, "-c", build, tmp_path / name, mask], cwd=REPOSITORY, env=os.environ | epoch
@@ -160,7 +167,10 @@ SERVICES = ["pve-cluster.service", "pvedaemon.service", "pveproxy.service", "spi
 
 @pytest.fixture
 def asked(machine: Path) -> Path:
-    """Makes the machine look booted. Returns the file that logs the package scripts' calls to systemd."""
+    """Make the machine look as if systemd were running, and replace systemd's commands with stubs.
+
+    Returns the file in which the stubs log the calls from the package's scripts.
+    """
     (machine / "run/systemd/system").mkdir(parents=True)
     for name in ("deb-systemd-invoke", "systemctl", "systemd-tmpfiles"):
         program = machine / "usr/bin" / name

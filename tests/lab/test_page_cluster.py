@@ -22,7 +22,7 @@ from kvorum.lab.plan import Plan
 NODES = ("n1", "n2")
 QNETD = "198.18.10.201"
 SEEN_MS = 2000
-"""How soon a page shows a node that has joined."""
+"""The time limit for a page to show a node that has joined."""
 
 
 @pytest.fixture
@@ -85,7 +85,7 @@ def open_page(
 
 
 def shown_fingerprint(url: str) -> str:
-    """The fingerprint of the certificate that a page shows to a new connection."""
+    """Returns the fingerprint of the certificate that the server at ``url`` presents to a new connection."""
     at = urlsplit(url)
     assert at.hostname is not None and at.port is not None
     pem = ssl.get_server_certificate((at.hostname, at.port), timeout=20)
@@ -158,7 +158,7 @@ def test_two_nodes_form_a_cluster_through_the_page(
     n2_row = nodes.get_by_role("row", name=re.compile("^n2 "))
     expect(n2_row).to_contain_text("online", timeout=SEEN_MS)
 
-    # the page keeps the certificate that the browser knows, and needs no new login
+    # after the join, the page keeps its certificate and needs no new login
     assert shown_fingerprint(pages["n2"]) == former
     expect(n2.locator("#tree li").filter(has_text="n1")).to_contain_text("online")
     certificate = dialog.get_by_role("region", name="Certificate of this page")

@@ -13,7 +13,7 @@ from playwright.sync_api import Locator, Page, expect
 pytestmark = pytest.mark.timeout(360)
 VMID = "8990"
 LOOK_MS = 60_000
-"""The time for a console's first picture on a busy machine."""
+"""The time limit for a console's first picture, with room for a busy machine."""
 
 
 @pytest.fixture

@@ -1,6 +1,7 @@
 """Tests guest hardware, disk moves, cloud-init, clones and hibernation through the page of real nodes.
 
-The page is n1's; the guests are on n2. Each task must succeed, and commands verify its result.
+The browser uses n1's page, and the guests are on n2. Each task must succeed. The tests verify its result on
+the command line.
 """
 
 from __future__ import annotations
@@ -17,13 +18,13 @@ from playwright.sync_api import Locator, Page, expect
 pytestmark = pytest.mark.timeout(360)
 VMID, TAKER, ORIGIN, WHOLE, LINKED = range(8991, 8996)
 TASK_MS = 90_000
-"""The time for a task on a busy machine."""
+"""The time limit for a task, with room for a busy machine."""
 IMAGE = "/var/lib/vz/import/old.qcow2"
 
 
 @pytest.fixture(scope="module")
 def page(formed: Cluster) -> Iterator[Page]:
-    """The page of n1, root logged in; guests on n2, with disks on its local storage and the shared one."""
+    """The page of n1, logged in as root. Also creates guests on n2, with local and shared disks."""
     script = f"mkdir -p /var/lib/vz/import && qemu-img create -q -f qcow2 {IMAGE} 16M"
     formed.say("n2", "sh", "-c", script)
     formed.create("n2", VMID, "--name", "parts", "--scsihw", "virtio-scsi-single",
@@ -80,7 +81,7 @@ def edit(page: Page, name: str) -> None:
 
 
 def done(page: Page, task: str) -> None:
-    """Waits until the page follows this task and the task succeeds."""
+    """Wait until this task is selected in the page's task list and has succeeded."""
     followed = page.locator(".kv-tasks tr[aria-selected=true]")
     expect(followed).to_contain_text(task, timeout=TASK_MS)
     expect(followed.locator(".kv-result")).to_have_text("OK", timeout=TASK_MS)
@@ -196,7 +197,7 @@ def test_clones_go_to_another_node_by_clicks(cluster: Cluster, page: Page) -> No
 
 
 def clone(page: Page, vmid: int, name: str) -> None:
-    """Clones to n3. A template's clone is linked, which is the dialog's default."""
+    """Clone the selected guest to n3. For a template, the dialog makes a linked clone by default."""
     more(page, "Clone")
     expect(page.locator("#newid")).not_to_have_value("")
     page.locator("#newid").fill(str(vmid))

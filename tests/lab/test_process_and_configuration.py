@@ -27,7 +27,7 @@ def told(cluster: Cluster, node: str, vmid: int) -> tuple[str, str]:
 
 
 def listed(cluster: Cluster, vmid: int) -> bool:
-    """Whether ``/cluster/resources`` has a guest."""
+    """Returns whether ``/cluster/resources`` lists the guest."""
     rows = cluster.get("n1", "/cluster/resources")
     assert isinstance(rows, list)
     return any(row.get("vmid") == vmid for row in rows)
@@ -52,7 +52,8 @@ def test_a_running_guest_is_listed_and_stoppable_whatever_happens_to_its_configu
         assert out == "status: running\n" and said in remark
         assert f"{vmid} " in cluster.say("n1", "qm", "list")
         end = time.monotonic() + 20
-        while not listed(cluster, vmid):  # nodes publish such guests every few seconds
+        # A node reports a guest with a broken configuration only every few seconds.
+        while not listed(cluster, vmid):
             assert time.monotonic() < end
             time.sleep(0.2)
         restart(cluster, "n1")
@@ -80,7 +81,8 @@ def test_a_hung_qemu_is_never_started_twice_and_can_be_stopped(cluster: Cluster,
     out, remark = told(cluster, "n1", vmid)
     assert out == "status: running\n" and "does not answer" in remark
     assert "does not answer" in cluster.fails("n1", "qm", "start", str(vmid))
-    cluster.say("n1", "rm", "-r", "/run/qemu-server")  # not even without its runtime files
+    # A second start must be refused even after the guest's runtime files are gone.
+    cluster.say("n1", "rm", "-r", "/run/qemu-server")
     cluster.say("n1", "mkdir", "/run/qemu-server")
     restart(cluster, "n1")
     assert "already running" in cluster.fails("n1", "qm", "start", str(vmid))

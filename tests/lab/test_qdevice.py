@@ -1,7 +1,7 @@
 """Tests two nodes with a QDevice: the set-up from the manual, and which node may write after a failure.
 
-Uses its own lab: the nodes n1 and n2, n3 for a later join, and p1, a plain Debian machine with the default
-sshd. The tests depend on their order; each one ends its faults.
+The module has its own lab. n1 and n2 form the cluster, and n3 joins later. p1 is a plain Debian machine with
+the default sshd. The tests must run in order, and each one ends the faults that it has caused.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ WRITE_S = 40.0
 SOAK = bool(os.environ.get("KVORUM_SOAK"))
 SEED = int(os.environ.get("KVORUM_QDEVICE_SEED") or 1)
 FAULTS = ("n1", "n2", "p1", "n1|n2")
-"""The machine that loses power (n1 makes the change), or the partition."""
+"""The faults during a change that n1 makes: a power cut of one machine, or a partition (``n1|n2``)."""
 CUTS = [
     (plan.kind, step, fault)
     for plan, fault in itertools.product((SETUP, REMOVE), FAULTS)
@@ -284,7 +284,7 @@ def test_a_third_node_joins_and_leaves_with_advice_on_the_qdevice(pair: Cluster)
     assert "5 votes, quorum 3" in said
     with_vote(pair, *THREE)
 
-    if not SOAK:  # two nodes with lms need its vote, and each change then waits a long time
+    if not SOAK:  # with lms, two nodes need the QDevice's vote, which makes each change slow
         assert "4 votes, quorum 3" in set_up(pair, "--force", "--algorithm", "ffsplit")
     left = pair.say("n3", "pvecm", "leave", timeout_s=180)
     assert ("lms with 2 votes, which does not fit 2 nodes" in left) == SOAK
@@ -332,7 +332,7 @@ def test_a_setup_by_hand(pair: Cluster) -> None:
 
 
 def has_device(pair: Cluster) -> bool:
-    """Asserts that the store, Corosync and both nodes agree. Returns whether there is a QDevice."""
+    """Returns whether the cluster has a QDevice. Asserts that the store and both nodes' Corosync agree."""
     device = "device {" in pair.say("n1", "cat", "/etc/pve/corosync.conf")
     for node in NODES:
         done = pair.run(node, "ls", "/etc/pve/priv/qdevice/qnetd-cacert.crt")

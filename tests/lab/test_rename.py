@@ -53,7 +53,11 @@ def test_a_node_joins_with_renumbered_guests_changes_its_links_and_is_renamed(
 
 
 def comes_with_its_guests(cluster: Cluster) -> None:
-    """``--keep-guests`` lists the id conflict; ``--renumber`` resolves it, including disk and snapshot."""
+    """Join n3, which has a guest whose id is already in use in the cluster.
+
+    ``--keep-guests`` must report the conflict. ``--renumber`` must change the id, also in the disk's name and
+    in the snapshot.
+    """
     lab, peer = cluster.lab, address(cluster.lab, "n1", 0)
     cluster.create("n3", 100, *DISK)
     cluster.create("n3", 200, *DISK)
@@ -125,7 +129,10 @@ def stands_aside_for_link_0(cluster: Cluster) -> None:
 
 
 def clocks_and_loss_are_seen(cluster: Cluster) -> None:
-    """Checks that clock skew and packet loss are reported, and that the clock warning ends with its cause."""
+    """Check that clock skew and packet loss are reported.
+
+    The warning about the clock must disappear when the clock is right again.
+    """
     lab = cluster.lab
     lab.clock("n3", 300)
     cluster.settled()
@@ -152,7 +159,10 @@ def clocks_and_loss_are_seen(cluster: Cluster) -> None:
 
 
 def takes_another_name(cluster: Cluster) -> None:
-    """Renames a node. Its folder, certificate, host name and guests follow; the old name still reaches it."""
+    """Rename a node, and check that its folder, certificate, host name and guests get the new name.
+
+    API requests with the old name must still reach the node.
+    """
     cluster.say("n1", "pvesm", "add", "dir", "own", "--path", "/mnt/own", "--nodes", "n3")
     assert "already has a node 'n2'" in cluster.fails("n3", "pvecm", "rename", "n3", "n2")
     began = time.monotonic()
@@ -173,7 +183,10 @@ def takes_another_name(cluster: Cluster) -> None:
 
 
 def leaves_right_after_a_renaming(cluster: Cluster) -> None:
-    """A leave must finish although the daemon is about to restart, and its task must be listed."""
+    """Rename n2 and make it leave the cluster at once, while its daemon is about to restart.
+
+    The leave must finish, and its task must be listed.
+    """
     said = cluster.say("n2", "sh", "-c", "pvecm rename n2 second && pvecm leave", timeout_s=240)
     assert "node 'second' is no longer in a cluster" in said and "no such cluster node" not in said
     cluster.until("n2", "pvesh get /nodes/second/tasks --output-format json | grep -q clusterleave", 60)

@@ -40,16 +40,19 @@ while True:
         file.write(f"{slowest:.3f}")
     time.sleep(0.01)
 """
-"""Makes the guest write a number to its first disk, then to its second, in a loop."""
+"""A script that keeps writing to the guest's disks through QEMU's monitor.
+
+It writes each number to the first disk, then to the second.
+"""
 
 
 def sent(text: str) -> float:
-    """Returns the MiB sent according to a run's log."""
+    """Returns how many MiB a replication run has sent, according to its log."""
     return sum(float(mib) for mib in re.findall(r"sending ([\d.]+) of", text))
 
 
 def numbers(cluster: Cluster, node: str, job: str) -> tuple[int, int]:
-    """The numbers that both disks have in the newest restore point."""
+    """Returns the number that ``WRITER`` left on each of the two disks in the newest restore point."""
     replica = json.loads(cluster.say(node, "cat", f"/var/lib/kvorum/replicas/{job}.json"))
     point = replica["points"][-1]
     found = []
@@ -118,7 +121,7 @@ def test_a_migration_sends_only_changes_and_restore_points_are_cloned_and_rolled
     assert "only changes are sent" in text, text
     cluster.until("n2", f'pvesr read {job} | grep -q \'"target" *: *"n1"\'')
     text = cluster.say("n2", "pvesr", "run", job)
-    assert sent(text) < 1, text  # the disk that was left behind is the replica
+    assert sent(text) < 1, text  # the disk that the migration left on n1 serves as the replica
     listed = json.loads(cluster.say("n2", "pvesr", "points", job, "--output-format", "json"))
     assert listed
     cluster.say("n1", "pvesr", "clone", job, copy, "--start", "1")

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.timeout(240)
 
 
 def inside(cluster: Cluster, vmid: int, disk: str) -> set[str]:
-    """The snapshots that an image on n1 holds."""
+    """Returns the snapshots in one of the guest's images on n1."""
     shown = cluster.say("n1", "qemu-img", "info", "-U", "--output=json", f"/mnt/shared/images/{vmid}/{disk}")
     return {each["name"] for each in json.loads(shown).get("snapshots", [])}
 

@@ -1,4 +1,4 @@
-"""Tests SPICE on real nodes: one node gives the connection file and proxies to a guest on another node."""
+"""Tests SPICE on real nodes. One node issues the connection file and proxies to a guest on another node."""
 
 from __future__ import annotations
 
@@ -174,7 +174,7 @@ def test_a_spice_client_needs_a_new_file_after_a_restart_or_a_migration(
 
 
 async def _restarted(cluster: Cluster, vmid: int) -> None:
-    """Restarting either daemon closes the channels and invalidates the connection file."""
+    """Check that a restart of spiceproxy or pvedaemon closes the channels and voids the connection file."""
     for unit in ("spiceproxy", "pvedaemon"):
         async with Browser(cluster, "n1") as root:
             file, main = await watched(cluster, root, "n1", f"/nodes/n2/qemu/{vmid}")
@@ -185,7 +185,7 @@ async def _restarted(cluster: Cluster, vmid: int) -> None:
 
 
 async def _migrated(cluster: Cluster, vmid: int) -> None:
-    """A migration closes the client's channels, and also invalidates a connection file that is unused."""
+    """Check that a migration closes the client's channels, and voids even an unused connection file."""
     async with Browser(cluster, "n1") as root:
         _, main = await watched(cluster, root, "n1", f"/nodes/n2/qemu/{vmid}")
         unused = await asked(root, f"/nodes/n2/qemu/{vmid}")
@@ -204,7 +204,10 @@ async def _migrated(cluster: Cluster, vmid: int) -> None:
 
 
 def test_the_proxy_starts_on_demand_and_runs_without_privileges(cluster: Cluster) -> None:
-    """A client's connection starts the proxy. tests/unit/server/test_spiceproxy.py tests its idle exit."""
+    """Check that a client's connection starts the proxy.
+
+    tests/unit/server/test_spiceproxy.py tests that an idle proxy exits.
+    """
     cluster.say("n3", "systemctl", "stop", "spiceproxy.service")
     cluster.until("n3", "systemctl is-active -q spiceproxy.socket")
     assert cluster.say("n3", "sh", "-c", "pgrep -fc '[k]vorum.server.spiceproxy' || true") == "0\n"

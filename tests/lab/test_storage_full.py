@@ -30,7 +30,7 @@ def tiny(formed: Cluster) -> Iterator[Cluster]:
 
 
 def images(cluster: Cluster) -> list[str]:
-    """All images on the small storage."""
+    """Returns all images on the small storage."""
     return cluster.say("n1", "find", TINY, "-type", "f", "-printf", "%f\n").split()
 
 
@@ -48,7 +48,7 @@ def test_a_guest_whose_storage_is_full_pauses_and_loses_nothing(tiny: Cluster, g
     tiny.until("n1", f"qm guest cmd {vmid} ping", timeout_s=60)
     data = "yes 'every line is kept' | dd bs=1M count=20 iflag=fullblock 2>/dev/null"
     wanted = in_guest(tiny, vmid, f"{data} | md5sum")["out-data"]
-    # Write behind the ring buffer that the guest keeps on every disk for its counter.
+    # Skip the start of the disk, where the guest keeps a ring buffer for its counter.
     write = f"{data} | dd of=/dev/vdb bs=64k seek=256 conv=fsync 2>&1"
     writing = in_guest(tiny, vmid, write, "--synchronous", "0")["pid"]
     status = f"pvesh get /nodes/n1/qemu/{vmid}/status/current --output-format json"

@@ -221,7 +221,10 @@ for n in range(90):
     write = f"write {dice.choice(['-z', '-P 9'])} {dice.randrange(120) * 64}k {dice.choice([4, 192])}k"
     assert not run("human-monitor-command", **{"command-line": f'qemu-io -d scsi{n % 3} "{write}"'}).strip()
 """
-"""A hook script that makes the guest write to its disks after the backup's point in time."""
+"""A hook script that writes to the guest's disks once the backup has begun.
+
+The backup must not contain these writes.
+"""
 
 
 def test_a_backup_has_the_disks_of_all_kinds_as_they_were_at_its_start(kinds: Cluster, guest: Maker) -> None:

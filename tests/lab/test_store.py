@@ -93,7 +93,7 @@ async def test_three_nodes_agree_lose_one_and_take_it_back(tmp_path: Path) -> No
                 await until(hosts[0], lambda: ("n3", "status") in hosts[0].values.current(), "the value")
 
                 ring.cut(3)
-                await one.write("while-cut", b"1", who="test")  # waits for the outcome of the change
+                await one.write("while-cut", b"1", who="test")  # waits for the new membership
                 await until(
                     hosts[2], lambda: not hosts[2].status.writable and bool(hosts[2].status.reason), "cut"
                 )
@@ -282,7 +282,7 @@ async def test_a_pause_of_one_store_makes_it_leave_and_rejoin_within_the_ring(tm
 @needs_ring
 @needs_fuse
 def test_the_mounts_of_three_nodes_agree_and_turn_read_only(tmp_path: Path) -> None:
-    """Each daemon is a process in its node's namespaces, with its own mount in place of /etc/pve."""
+    """Run the store's daemon in the namespaces of each node. Each has its own mount in place of /etc/pve."""
     with rings.corosync_ring(3) as ring, contextlib.ExitStack() as stack:
 
         def on(number: int, script: str) -> subprocess.CompletedProcess[str]:

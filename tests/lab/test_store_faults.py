@@ -1,6 +1,7 @@
-"""Tests that no acknowledged write is lost or applied twice under random faults on lossy disks.
+"""Tests that no acknowledged write is lost or applied twice under random faults.
 
-A seed determines the faults; KVORUM_FAULTS_SEED sets it. KVORUM_SOAK runs a random seed for ten minutes.
+The nodes' disks lose unsynced writes at a power cut. A seed determines the faults, and KVORUM_FAULTS_SEED
+sets it. With KVORUM_SOAK, the test runs for ten minutes with a random seed.
 """
 
 from __future__ import annotations

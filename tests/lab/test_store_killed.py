@@ -1,4 +1,7 @@
-"""Tests killing the store's daemon while the kernel waits for it: requests fail, and it can restart."""
+"""Tests killing the store's daemon while the kernel waits for its answer to a FUSE request.
+
+The waiting requests must fail, and the daemon must be able to start again.
+"""
 
 from __future__ import annotations
 
@@ -56,7 +59,7 @@ def paths(tmp_path: Path) -> Iterator[Paths]:
 
 @contextlib.contextmanager
 def holding(tmp_path: Path, paths: Paths, stall_s: float) -> Iterator[tuple[Process, Process]]:
-    """Yields a daemon and a process in rename() that wait for each other in the kernel."""
+    """Deadlock the store's daemon with a process that calls rename(), and yield both processes."""
     argv = [sys.executable, "-c", _DAEMON, str(tmp_path), str(stall_s)]
     with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) as daemon:
         assert daemon.stdout is not None

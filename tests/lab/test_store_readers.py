@@ -1,6 +1,9 @@
-"""Tests reads while another node writes: no deadlock, no torn content, and no older version.
+"""Tests reading /etc/pve while another node writes to it.
 
-A daemon that invalidates the kernel's cache from the loop that also serves it deadlocks here within a second.
+Nothing may deadlock. No reader may see a mix of two versions, or go back to an older version. If the daemon
+used one event loop both to answer the kernel and to invalidate its cache, this test would deadlock within a
+second.
+
 The files keep their size, because a file that another node extends may briefly end in zeros.
 """
 

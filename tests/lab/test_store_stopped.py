@@ -1,4 +1,7 @@
-"""Tests that successful writes to /etc/pve survive pve-cluster's restarts, and writes fail without it."""
+"""Tests that successful writes to /etc/pve survive a restart of pve-cluster.
+
+While pve-cluster is stopped, writes must fail.
+"""
 
 from __future__ import annotations
 
@@ -32,12 +35,15 @@ for i in itertools.count(1):
     print(i, flush=True)
 """
 WRITERS = {"shell": ("bash", "-c", _SHELL), "program": ("python3", "-c", _PROGRAM)}
-"""A shell ignores the result of close(); a program checks it."""
+"""Two kinds of writer: a shell, which ignores the result of close(), and a program that checks it."""
 
 
 @contextmanager
 def writing(cluster: Cluster, folder: str) -> Iterator[list[tuple[str, str]]]:
-    """Runs both writers at full speed. After the block, the list has (folder, name) of each success."""
+    """Run both writers at full speed during the block.
+
+    Afterwards, the yielded list has the folder and name of each file that was written successfully.
+    """
     succeeded: list[tuple[str, str]] = []
     running = {}
     for name, argv in WRITERS.items():
@@ -77,7 +83,7 @@ def test_writes_fail_while_the_store_is_stopped_and_files_under_the_mount_are_sa
     for command in ("echo x > /etc/pve/test.cfg", "mkdir /etc/pve/nodes", "cp /etc/hostname /etc/pve/"):
         done = cluster.say("n1", "sh", "-c", f"({command}) 2>&1 && echo accepted || true")
         assert "accepted" not in done, done
-        # The second error occurs if the underlying file system has no immutable folders.
+        # "Read-only file system" is the error if the underlying file system has no immutable folders.
         assert "not permitted" in done or "Read-only file system" in done, done
     # Make the mount point writable, as it is with package 0.1.0.
     cluster.say("n1", "/usr/lib/kvorum/bin/python", "-I", "-m", "kvorum.store.fuse.mount_point")

@@ -1,7 +1,9 @@
-"""Tests killing pvedaemon during each kind of task: the task is marked, nothing is left, a retry works.
+"""Tests killing pvedaemon during each kind of task.
 
-A printed seed chooses the moments; KVORUM_KILL_SEED sets it. Each kind of task is killed once, or 40 times
-with KVORUM_SOAK=1. KVORUM_KILL_TIMES overrides that number.
+The task must get a final status and leave nothing behind, and a retry must work.
+
+A seed chooses the moments of the kills. The test prints the seed, and KVORUM_KILL_SEED sets it. Each kind of
+task is killed once, or 40 times with KVORUM_SOAK=1. KVORUM_KILL_TIMES overrides that number.
 """
 
 from __future__ import annotations
@@ -95,12 +97,15 @@ class Kind:
     before: Callable[[Cluster, int], None] = lambda cluster, vmid: None
     """Creates what the task needs, whatever the previous round has left."""
     sound: Callable[[Cluster, int, bool], None] = lambda cluster, vmid, done: None
-    """Asserts that the task is fully applied or not at all. With ``done``, it must be applied."""
+    """Asserts that the task took effect fully or not at all. With ``done``, it must have taken effect."""
     node: str = "n2"
     daemon: str = "n2"
     """The node whose pvedaemon is killed."""
     settles_s: float = 0.0
-    """The time for two nodes to agree after the restart. A single node has already cleaned up by then."""
+    """The time limit for two nodes to agree after the daemon's restart.
+
+    It is 0 for a task on a single node, because that node cleans up while its daemon starts.
+    """
 
 
 def ask(cluster: Cluster, kind: Kind, vmid: int, delay_s: float, kill: bool) -> Ended:
@@ -117,7 +122,7 @@ def ask(cluster: Cluster, kind: Kind, vmid: int, delay_s: float, kill: bool) -> 
 
 
 def config(cluster: Cluster, vmid: int) -> str | None:
-    """The guest's configuration, wherever it is."""
+    """Returns the guest's configuration from whichever node has it, or ``None``."""
     owner = cluster.owner(vmid)
     assert len(owner) < 2
     return (
@@ -126,7 +131,7 @@ def config(cluster: Cluster, vmid: int) -> str | None:
 
 
 def disks(cluster: Cluster, vmid: int) -> set[str]:
-    """All images of the guest, as ``node:name``."""
+    """Returns all images of the guest, as ``node:name``."""
     found = set()
     for node in ("n1", "n2", "n3"):
         shown = cluster.run(node, "sh", "-c", f"ls -A /var/lib/vz/images/{vmid} 2>/dev/null").stdout
@@ -137,7 +142,10 @@ def disks(cluster: Cluster, vmid: int) -> set[str]:
 
 
 def assert_sound(cluster: Cluster, vmid: int) -> str | None:
-    """Asserts that configuration and images agree, with no lock, stray QEMU or unfinished operation."""
+    """Assert that the guest's configuration matches its images, and return the configuration.
+
+    No lock, stray QEMU process or unfinished operation may be left.
+    """
     text, found = config(cluster, vmid), disks(cluster, vmid)
     owner = (cluster.owner(vmid) or [""])[0]
     named = {
@@ -167,7 +175,10 @@ def assert_sound(cluster: Cluster, vmid: int) -> str | None:
 
 
 def whole(*needed: str) -> Callable[[Cluster, int, bool], None]:
-    """Returns a check that the guest is consistent, and has these settings if the task is done."""
+    """Returns a function that checks the guest with ``assert_sound``.
+
+    If the task is done, the configuration must also contain the ``needed`` strings.
+    """
 
     def check(cluster: Cluster, vmid: int, done: bool) -> None:
         text = assert_sound(cluster, vmid)
@@ -199,7 +210,10 @@ def power(state: str) -> Callable[[Cluster, int, bool], None]:
 
 
 def asleep(lies: bool) -> Callable[[Cluster, int, bool], None]:
-    """Returns a check that the guest is fully hibernated or running; when done, hibernated if ``lies``."""
+    """Returns a function that checks that the guest is either fully hibernated or running.
+
+    If the task is done, the guest must be hibernated if ``lies`` is true, and running if it is false.
+    """
 
     def check(cluster: Cluster, vmid: int, done: bool) -> None:
         text = assert_sound(cluster, vmid)
@@ -215,7 +229,10 @@ def asleep(lies: bool) -> Callable[[Cluster, int, bool], None]:
 
 
 def at(*nodes: str) -> Callable[[Cluster, int, bool], None]:
-    """Returns a check that the guest is on one of these nodes, and on the last if the task is done."""
+    """Returns a function that checks that the guest is on one of ``nodes``.
+
+    If the task is done, the guest must be on the last of these nodes.
+    """
 
     def check(cluster: Cluster, vmid: int, done: bool) -> None:
         assert_sound(cluster, vmid)
@@ -233,7 +250,10 @@ def nothing(cluster: Cluster, vmid: int) -> None:
 
 
 def kept(*, runs: bool, taken: bool) -> Callable[[Cluster, int], None]:
-    """Returns a preparation: a guest on n2 with two qcow2 disks and, if ``taken``, the snapshot ``one``."""
+    """Returns a function that prepares a guest on n2 with two qcow2 disks.
+
+    ``runs`` says whether the guest is running, and ``taken`` whether it has the snapshot ``one``.
+    """
 
     def prepare(cluster: Cluster, vmid: int) -> None:
         number = str(vmid)
@@ -253,7 +273,10 @@ def kept(*, runs: bool, taken: bool) -> Callable[[Cluster, int], None]:
 
 
 def snapshot(present: bool) -> Callable[[Cluster, int, bool], None]:
-    """Returns a check that both disks or neither have the snapshot ``one``; when done, as in ``present``."""
+    """Returns a function that checks that the snapshot ``one`` is on both disks or on neither.
+
+    If the task is done, ``present`` says whether the snapshot must exist.
+    """
 
     def check(cluster: Cluster, vmid: int, done: bool) -> None:
         text = assert_sound(cluster, vmid)
@@ -285,7 +308,7 @@ def templated(cluster: Cluster, vmid: int, done: bool) -> None:
 
 
 def original(cluster: Cluster, vmid: int) -> None:
-    """Frees the id, and prepares another guest on n2 to clone from."""
+    """Remove the guest ``vmid``, so that a clone can take its id, and prepare a guest on n2 to clone from."""
     cluster.remove(vmid)
     if cluster.owner(_ORIGINAL) != ["n2"]:
         disks = ("--scsi0", "local:0,import-from=/root/source.raw", "--scsi1", "local:0.01,format=qcow2")
@@ -359,7 +382,10 @@ def source_volume(cluster: Cluster, vmid: int) -> None:
 
 
 def copied(cluster: Cluster, vmid: int, done: bool) -> None:
-    """Asserts that the copy is absent or equals the source, with no record and no qemu-img left."""
+    """Assert that the volume's copy either equals the source or does not exist.
+
+    No qemu-img process and no record of a half-made volume may be left.
+    """
     source, target = (f"n2:vm-{vmid}-disk-{number}.raw" for number in (5, 6))
     left = disks(cluster, vmid)
     assert left == {source, target} or (left == {source} and not done), left
@@ -389,7 +415,7 @@ def service(active: str) -> Callable[[Cluster, int, bool], None]:
 
 
 def cron(running: bool) -> Callable[[Cluster, int], None]:
-    """Returns a preparation that installs a dummy cron unit, because the lab's nodes have no cron."""
+    """Returns a function that installs a dummy cron unit, because the lab's nodes have no cron."""
     unit = "[Service]\nExecStart=/usr/bin/sleep infinity\n"
 
     def prepare(cluster: Cluster, vmid: int) -> None:
@@ -525,13 +551,16 @@ ELSEWHERE = {
     "POST /kvorum/nodes/{node}/restore-test": "a daemon dies in tests/unit/backup/test_restore_test.py",
     "POST /kvorum/cluster/adopt": "one write of the store's own; test_adopt.py",
 }
-"""Declared tasks that are not killed here, and why."""
+"""The API methods whose tasks this module does not kill, each with the reason."""
 LEFT_TO_CI = {
     "create", "create by import", "add a disk", "move a disk, switched off", "snapshot", "shutdown",
     "start all", "stop all", "migrate switched off", "look for disks", "reset", "suspend", "resume",
     "free a volume", "stop a service", "restart a service", "reload a service",
 }  # fmt: skip
-"""Kinds that create nothing, or that are cleaned up like another kind which always runs."""
+"""The kinds of task that ``make test`` skips and CI runs.
+
+Each of them either creates nothing, or has the same clean-up as a kind that always runs.
+"""
 
 
 def test_no_declared_task_is_left_out() -> None:
@@ -608,7 +637,10 @@ def begin_and_kill(cluster: Cluster, kind: Kind, vmid: int, delay_s: float) -> E
 
 
 def check_marked(cluster: Cluster, kind: Kind, ended: Ended) -> None:
-    """Asserts that the log has one final line, and that the node's and cluster's lists have that status."""
+    """Assert that the task's log ends with exactly one status line.
+
+    The task lists of the node and the cluster must both show the task's status.
+    """
     ends = [line for line in ended.log if line.startswith("TASK ")]
     assert len(ends) == 1 and ends[0] == ended.log[-1], ended
     if kind.daemon == kind.node:

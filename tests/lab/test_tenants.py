@@ -52,7 +52,10 @@ DAY: tuple[tuple[str, str, dict[str, str], set[str]], ...] = (
     ("POST", "/nodes/n3/qemu/{vmid}/status/stop", {}, {OWNER, HELPDESK}),
     ("DELETE", "/nodes/n3/qemu/{vmid}", {}, {OWNER}),
 )
-"""A tenant's calls on its own guest. Unlisted callers try first and must be refused."""
+"""The API calls of a tenant's typical day, each with the accounts that may make it.
+
+Before the tenant makes a call, the accounts that are not listed try it and must be refused.
+"""
 NOBODY: tuple[tuple[str, str, dict[str, str]], ...] = (
     ("POST", "/access/users", {"userid": "eve@pve"}),
     ("PUT", "/access/acl", {"path": "/", "users": BEN, "roles": "PVEAuditor"}),
@@ -84,7 +87,7 @@ class Day:
                 self.expect(who, verb, where, given, allowed=False)
             if not self.do(verb, where, given):
                 break
-            for who in sorted(may - {OWNER}):  # once more, which changes nothing
+            for who in sorted(may - {OWNER}):  # the other allowed accounts repeat the call, to no effect
                 self.expect(who, verb, where, given, allowed=True)
         return self.wrong
 
@@ -94,7 +97,7 @@ class Day:
         if status in (401, 403) if allowed else not (status == 403 or nothing):
             self.wrong.append(f"{who}: {verb} {path} {form}: {status} {reason}")
         if isinstance(data, str) and data.startswith("UPID:"):
-            self.end_of(self.callers[who], data)  # wait, so that it can't block the owner
+            self.end_of(self.callers[who], data)  # wait, so that this task can't block the owner's
 
     def do(self, verb: str, path: str, form: dict[str, str]) -> bool:
         """Makes the call as the owner and waits for its task. Returns whether it succeeded."""

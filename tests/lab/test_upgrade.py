@@ -1,7 +1,8 @@
 """Tests that a rolling upgrade from the released version disturbs no guest and loses no stored data.
 
-Three nodes run the released package. While guests run and files are written, one node after the other gets
-the checkout's package, as docs/upgrade.md describes. The tests check the observations and the final state.
+Three nodes run the released package. While guests run and files are written, one node after the other
+installs the package built from this checkout, as docs/upgrade.md describes. The tests then check what was
+recorded during the upgrade, and the final state.
 """
 
 from __future__ import annotations
@@ -46,7 +47,10 @@ from kvorum.store.cluster_log import MOST
 
 RELEASE = "kvorum_0.1.0_amd64.deb"
 SILENCE_S = 5.0
-"""The longest that a guest may be silent on a loaded machine, or a write may wait outside an upgrade."""
+"""The longest time that a guest may take to answer, with room for a busy machine.
+
+It is also the time limit for a write to /etc/pve, unless the writer's node is being upgraded.
+"""
 pytestmark = pytest.mark.timeout(900)
 
 
@@ -65,9 +69,9 @@ class Seen:
     before: dict[str, dict[str, object]]
     after: dict[str, dict[str, object]] = field(default_factory=dict)
     processes: dict[str, tuple[int, int]] = field(default_factory=dict)
-    """The process of a guest before and after the upgrade of its node."""
+    """A guest's process id before and after the upgrade of its node."""
     upgrades: dict[str, list[tuple[float, float]]] = field(default_factory=lambda: {n: [] for n in NODES})
-    """When each node was being upgraded, in seconds."""
+    """The start and end of each upgrade, by node, in monotonic seconds."""
     written: dict[str, list[Written]] = field(default_factory=dict)
     counted: Audit | None = None
     silence_s: float = 0.0
@@ -83,13 +87,14 @@ def old(make_module_lab: Callable[..., Lab]) -> World:
             f"an upgrade from the released version is not tested: shared/released/{RELEASE} is missing"
         )
     new = checkout()
-    packages = sorted({*PACKAGES, *dependencies(new)})  # nodes have no network to fetch new ones from
+    # Install the new package's dependencies now, because the nodes can't download them later.
+    packages = sorted({*PACKAGES, *dependencies(new)})
     root = cached_root("node", packages, package, offered=OFFERED)
     return furnish(form(make_module_lab(Plan(4), roots={"node": root})))
 
 
 def checkout() -> Path:
-    """The package of the checkout."""
+    """Returns the package built from this checkout."""
     found = find_deb(os.environ.get("KVORUM_LAB_DEB", "auto"))
     assert found is not None, "no package in dist/: run `make deb`"
     return found
@@ -218,7 +223,7 @@ def test_the_cluster_takes_writes_all_the_time_and_keeps_them(seen: Seen) -> Non
 
 
 def during(one: Written, upgrades: list[tuple[float, float]]) -> bool:
-    """Returns whether the write overlapped an upgrade of its own node."""
+    """Returns whether the write overlapped an upgrade of the writer's node."""
     return any(one.begun < end and one.ended > begin for begin, end in upgrades)
 
 
@@ -230,9 +235,10 @@ def test_stored_data_is_unchanged(seen: Seen, what: str) -> None:
 
 
 def test_the_newest_entries_of_the_clusters_log_are_kept(seen: Seen) -> None:
-    """Each node keeps its newest ``MOST`` entries, so the upgrade may have pushed older ones out.
+    """Check that the cluster log still has its entries from before the upgrade.
 
-    n1 is left out: it ran the released version again, which loses its entries at each restart.
+    Each node keeps only its newest ``MOST`` entries, so the upgrade may have pushed older ones out. n1 is not
+    checked, because the test downgraded it, and the released version loses its entries at each restart.
     """
     for node in ("n2", "n3"):
         before, after = (

@@ -113,7 +113,10 @@ class Plugged:
         return f"tap100i{list(CARDS).index(options)}"
 
     def heard(self, options: str) -> dict[str, list[int]]:
-        """Returns the cards that received this card's frame, with the tags that they saw (0: none)."""
+        """Returns the network cards that received a frame from the card with these options.
+
+        Each card maps to the VLAN tags that it saw, with 0 for an untagged frame.
+        """
         by_key = self.told["heard"][self.key(options)]
         return {each: by_key[self.key(each)] for each in CARDS if self.key(each) in by_key}
 

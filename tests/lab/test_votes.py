@@ -27,7 +27,7 @@ with open(path, "w") as file:
 """
 
 
-# vim: the old file becomes the backup by a rename, the new one is made beside it and synced
+# Edits a file as vim does: renames the old file to a backup, then writes and syncs a new file.
 VIM = """
 import os, re, sys
 path, node, votes = sys.argv[1:4]
@@ -106,7 +106,7 @@ def test_two_nodes_with_votes_two_and_one(make_lab: Callable[[Plan], Lab]) -> No
     cluster.settled(["n1"])
     cluster.say("n1", "touch", "/etc/pve/alone")
 
-    # it changes the votes again, and the other node catches up when it returns
+    # n1 changes the votes again, and n2 catches up when it returns
     cluster.say("n1", "pvecm", "votes", "n1", "3")
     shows(cluster, "n1", 3, 3)  # the votes of the online nodes
     lab.power("n2")
@@ -116,7 +116,7 @@ def test_two_nodes_with_votes_two_and_one(make_lab: Callable[[Plan], Lab]) -> No
     assert f"with version {before + 1} of corosync.conf; starting it with version {before + 2}" in said
     shows(cluster, "n2", 4, 3)
 
-    # as vim and sed -i write it
+    # edit the file the way vim and sed -i do
     cluster.say("n2", "python3", "-c", VIM, CONF, "n1", "2")
     for node in ("n1", "n2"):
         shows(cluster, node, 3, 2)
@@ -126,7 +126,7 @@ def test_two_nodes_with_votes_two_and_one(make_lab: Callable[[Plan], Lab]) -> No
     for node in ("n1", "n2"):
         shows(cluster, node, 2, 2)
 
-    # the other node dies during the trial period: the change that costs quorum is reverted automatically
+    # n2 dies before the change is confirmed. n1 loses quorum, so it reverts the change automatically.
     lab.cut("n2")
     cluster.until("n1", f"grep -q 'config_version: {grown + 1}' /etc/corosync/corosync.conf", 60)
     shows(cluster, "n1", 2, 2)
@@ -141,7 +141,10 @@ def test_two_nodes_with_votes_two_and_one(make_lab: Callable[[Plan], Lab]) -> No
 @pytest.mark.skipif(not os.environ.get("KVORUM_SOAK"), reason="six nodes of the lab: with KVORUM_SOAK=1")
 @pytest.mark.timeout(600)
 def test_quorum_of_two_to_six_nodes_matches_the_table(make_lab: Callable[[Plan], Lab]) -> None:
-    """Checks the quorum after each join. ``test_votes_ring.py`` checks the same on a ring in every run."""
+    """Grow a cluster to six nodes, and check the quorum after each join.
+
+    This runs only with KVORUM_SOAK. ``test_votes_ring.py`` always checks the same numbers on plain Corosync.
+    """
     cluster = formed(make_lab(Plan(6)), "n1")
     names = ["n1"]
     for count, quorum in ((2, 2), (3, 2), (4, 3), (5, 3), (6, 4)):

@@ -59,7 +59,7 @@ def test_a_version_that_costs_quorum_is_reverted(two: Followed) -> None:
     two.follows([1, 2], 2)
     assert two.edit(2, "n1", 1).returncode == 0
     two.follows([1, 2], 3)
-    two.kill(2)  # while the version is on trial
+    two.kill(2)  # before the new version is confirmed
     two.ring.wait_members(1, [1])
     two.follows([1], 4, timeout_s=40)
     assert [node.votes for node in local(two, 1).nodes] == [2, 1]
@@ -69,7 +69,7 @@ def test_a_version_that_costs_quorum_is_reverted(two: Followed) -> None:
 
 
 def test_addresses_changed_by_hand_on_all_nodes_are_copied_into_the_store(two: Followed) -> None:
-    """As guides describe it: the file is edited on each node, then corosync is restarted."""
+    """Change the addresses as common guides describe: edit each node's file, then restart Corosync."""
     moved = Configuration.read(local(two, 1).text.replace("10.77.0.", "10.78.0.")).bumped().text
     for number, node in two.ring.nodes.items():
         two.ring.run(number, "ip", "addr", "add", f"10.78.0.{number}/24", "dev", "eth0")
@@ -88,7 +88,7 @@ def test_addresses_changed_by_hand_on_all_nodes_are_copied_into_the_store(two: F
 
 
 def test_our_quorum_table_matches_votequorum() -> None:
-    """One cluster that grows from 2 to 6 nodes; each node joins a corosync that lists it already."""
+    """Grow one cluster to six nodes. Each node starts after the running nodes have reloaded its entry."""
     with corosync_ring(6, start=False) as ring:
         every = dict(ring.nodes)
         for count, quorum in ((1, 1), (2, 2), (3, 2), (4, 3), (5, 3), (6, 4)):

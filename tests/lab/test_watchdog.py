@@ -1,4 +1,7 @@
-"""Tests that the kernel's watchdog (softdog) resets a node only if its feeder dies, hangs or asks for it."""
+"""Tests when the kernel's watchdog (softdog) resets a node.
+
+It must do so only if the process that feeds it dies, hangs or asks for a reset.
+"""
 
 from __future__ import annotations
 

@@ -56,7 +56,7 @@ while not ended.is_set():
 
 @dataclass(frozen=True, slots=True)
 class Written:
-    """One write to /etc/pve: when it began and ended (seconds), and why it failed (empty: acknowledged)."""
+    """One write to /etc/pve. Times are in seconds. ``why`` is the error, or empty if the write succeeded."""
 
     number: int
     begun: float
@@ -220,7 +220,10 @@ def _found(pattern: str, text: str) -> str:
 
 
 def files(world: World) -> dict[str, object]:
-    """Returns checksums of the files in /etc/pve, except those that upgrades, migrations or locks change."""
+    """Returns the checksums of the files in /etc/pve.
+
+    Files are left out if an upgrade, a migration or a lock changes them.
+    """
     apart = " ".join(
         f"! -path '{one}'" for one in ("*/qemu-server/*", "*/written/*", "*/priv/lock/*", "*/version.json")
     )
@@ -291,7 +294,10 @@ COMPARED = {
 
 
 def look(world: World) -> dict[str, dict[str, object]]:
-    """Collects the data in ``COMPARED``, and the cluster log, which keeps only its newest entries."""
+    """Returns the data in ``COMPARED``, plus the cluster log.
+
+    The log is not in ``COMPARED``, because it keeps only its newest entries.
+    """
     return {"log": cluster_log(world)} | {name: one(world) for name, one in COMPARED.items()}
 
 

@@ -11,7 +11,7 @@ import pytest
 from playwright.sync_api import Browser, Playwright, expect
 
 BROWSERS = (Path("/usr/bin/chromium-headless-shell"), Path("/usr/bin/chromium"))
-"""The first that is installed is used."""
+"""The browsers to look for. The first one that is installed is used."""
 DEADLINE_MS = 30_000
 """How long a page may take to show what a test expects."""
 _ARGUMENTS = (

@@ -1,7 +1,7 @@
-"""Selects how much the tests do. ``make test`` is a quick selection; CI and ``make soak`` run more.
+"""Selects how thoroughly to test. ``make test`` runs a quick selection; CI and ``make soak`` run more.
 
-The quick selection leaves out tests of the lab and the simulations themselves, tests of scale, and
-repetitions of similar faults.
+The quick selection leaves out tests at large scale and repetitions of similar faults. It also leaves out the
+tests that check the lab or the simulations instead of the product.
 """
 
 from __future__ import annotations

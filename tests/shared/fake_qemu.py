@@ -16,7 +16,7 @@ from kvorum.guests.qemu.runtime import RunRecord
 
 
 class Qemu:
-    """QEMU and its guest: its run state, its migration, the snapshots inside its disks."""
+    """A fake QEMU with a run state, a migration state, and snapshots in its disks."""
 
     def __init__(self, config: GuestConfig, *, ends: str = "completed", status: str = "running") -> None:
         self.vmid = 100

@@ -41,7 +41,7 @@ class _Refused(Exception):
 
 
 class _Pools:
-    """The datasets by name; a snapshot's content is a hidden directory beside its dataset's."""
+    """The state of all datasets, by name. A snapshot's content is kept in a hidden directory."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -61,7 +61,7 @@ class _Pools:
         self.need(name.rpartition("/")[0] if "@" not in name else name.partition("@")[0])
 
     def place(self, name: str) -> Path:
-        """Returns the directory with the content. It is hidden for unmounted datasets and for snapshots."""
+        """Returns the directory with a dataset's content. Snapshots and unmounted datasets are hidden."""
         dataset = self.all[name]
         hidden = self.folder / "hidden" / name.replace("/", "_")
         return self.folder / name if dataset.get("mounted") else hidden

@@ -1,4 +1,4 @@
-"""Test nodes in one process that share one store and call each other directly."""
+"""Provides nodes for tests. They run in one process, share one store, and call each other directly."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ from kvorum.store import Change, Expect, File, Member, Membership, Operation, Re
 from kvorum.store.memory import MemoryStore
 
 QEMU = os.environ.get("KVORUM_TEST_QEMU", "qemu-system-x86_64")
-"""Another QEMU to run the tests with."""
+"""The QEMU program for the tests. KVORUM_TEST_QEMU selects another one."""
 
 
 async def qemu_facts() -> NodeFacts:
@@ -62,9 +62,9 @@ class NodeView(Store):
         self._node = node
         self._shared = shared
         self._told: dict[str, dict[str, bytes]] = vars(shared).setdefault("told_by_nodes", {})
-        """What each node has published, by key; the nodes of one store share it."""
+        """The published values, by key and node. All views of one store share this dict."""
         self.failures: list[BaseException | None] = []
-        """What the next transactions raise; ``None`` lets one through."""
+        """The errors that the next transactions raise, in order. ``None`` lets a transaction succeed."""
 
     @property
     def node(self) -> str:
@@ -156,7 +156,10 @@ class Node:
 
 
 class DirectPeers(Peers):
-    """Calls the methods for incoming migrations directly. ``fail`` maps a call to an error to raise."""
+    """Calls another node's methods for incoming migrations directly, without a network.
+
+    ``fail`` maps a method's name to an error that its calls raise.
+    """
 
     def __init__(self, nodes: Mapping[str, Node]) -> None:
         self._nodes = nodes
@@ -188,7 +191,7 @@ class DirectPeers(Peers):
 
 
 class Lines(stand_ins.Lines):
-    """Records a task's log, and sets an event in ``wanted`` when a line contains its key."""
+    """Records a task's log. ``wanted`` maps a text to an event that is set when a line contains the text."""
 
     def __init__(self) -> None:
         super().__init__()

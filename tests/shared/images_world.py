@@ -1,4 +1,7 @@
-"""A node with stopped guests and real disk images. Tests copy it in mid-operation to simulate a crash."""
+"""Provides a node with stopped guests and real disk images.
+
+To simulate a crash, a test copies the node in the middle of an operation.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ from moments import around
 from kvorum.guests.config import GuestConfig
 
 FACTS: Any = None
-"""Not needed, because no guest is started."""
+"""A placeholder for the facts about the node's QEMU. They are not needed, because no guest is started."""
 VMIDS = (100, 101)
 
 
@@ -83,7 +86,7 @@ async def opened(kind: type[ImagesWorld], at: Path, texts: dict[int, str]) -> An
 async def moments_of(
     world: ImagesWorld, writes: Iterable[tuple[Any, str]], step: Callable[[Any], Awaitable[None]], place: Path
 ) -> list[Moment]:
-    """Runs ``step`` and copies the node before and after each of its writes."""
+    """Run ``step``, and return a copy of the node from before and after each call in ``writes``."""
     found: list[Moment] = []
 
     def copied(when: str) -> None:
@@ -104,10 +107,10 @@ async def fails_at(
     number: int,
     error: BaseException,
 ) -> bool:
-    """Runs ``step`` and raises ``error`` at point ``number``.
+    """Run ``step``, and raise ``error`` in it at the point with this ``number``.
 
-    There is one point before and one after each write, counted from 0. Returns True if the step ended before
-    it reached that point.
+    Point 0 is before the first write, point 1 is after it, point 2 is before the second write, and so on.
+    Returns True if ``step`` ended without reaching the point.
     """
     count = 0
 

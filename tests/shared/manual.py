@@ -1,6 +1,7 @@
 """Extracts the shell commands from the documentation.
 
-``tests/lab/test_manual.py`` also runs the ``console`` blocks whose prompt names a node (``n1# qm list``).
+In a ``console`` block, a prompt may name a node, as in ``n1# qm list``. ``tests/lab/test_manual.py`` runs
+these commands on real nodes.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""Decides whether the tests can keep their temporary files in memory, which saves them the waits for fsync.
+"""Decides whether the tests can keep their temporary files in memory, where fsync takes no time.
 
-No test needs a real disk. A lab's power cut kills processes, and its lossy disk simulates the lost writes.
+No test needs a real disk. The lab simulates a power cut by killing processes, and its lossy disk simulates
+the lost writes.
 """
 
 from __future__ import annotations
@@ -13,13 +14,14 @@ import psutil
 
 PATH = Path("/dev/shm")
 NEEDED_BYTES = 12 << 30
-"""Two labs with their guests and disk images, and a reserve."""
+"""The space for two labs with their guests and disk images, plus a reserve."""
 
 
 def is_usable() -> bool:
-    """Returns whether ``PATH`` is large enough and has the features of a disk that the tests use.
+    """Returns whether ``PATH`` has enough space and supports everything that the tests need.
 
-    A tmpfs has direct I/O and extended attributes since Linux 6.6.
+    They need to run programs from it, and they use direct I/O and extended attributes. A tmpfs supports the
+    last two since Linux 6.6.
     """
     try:
         space = os.statvfs(PATH)

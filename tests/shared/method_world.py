@@ -17,7 +17,7 @@ from kvorum.storage import Storages
 
 CONF = "nodes/n1/qemu-server/100.conf"
 FACTS: Any = None
-"""Not needed, because no guest is started."""
+"""A placeholder for the facts about the node's QEMU. They are not needed, because no guest is started."""
 
 
 class World:

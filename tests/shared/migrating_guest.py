@@ -40,8 +40,8 @@ async def assert_at_target(world: World) -> None:
     assert world.shared.read("nodes/n1/qemu-server/100.conf") is None
     file = world.shared.read("nodes/n2/qemu-server/100.conf")
     assert file is not None and "lock:" not in file.text
-    # If the source's call came late, the target resumed on the commit in the store and may still be cleaning
-    # up.
+    # The target may still be cleaning up. If the source's call was late, the target resumed the guest on its
+    # own when it saw the migration committed in the store.
     async with asyncio.timeout(10):
         while list(world.nodes["n2"].paths.state.glob("incoming/*.json")):
             await asyncio.sleep(0.01)

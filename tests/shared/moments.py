@@ -1,4 +1,4 @@
-"""Calls a test back wherever a daemon may crash: before and after each write of an operation."""
+"""Runs a test's callback at each point where a daemon may crash: before and after each write."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 
 
 def around(patch: pytest.MonkeyPatch, writes: Iterable[tuple[Any, str]], told: Callable[[str], None]) -> None:
-    """Patches each function in ``writes`` (owner, name) to call ``told`` before and after it runs."""
+    """Patch functions to call ``told`` before and after they run. ``writes`` lists them as (owner, name)."""
     for owner, name in writes:
         patch.setattr(owner, name, _telling(getattr(owner, name), name, told))
 

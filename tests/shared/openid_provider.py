@@ -28,7 +28,7 @@ class OpenIdProvider:
         self.issuer = ""
         self.claims: dict[str, Any] = {"sub": "4711"}
         self.token: dict[str, Any] = {}
-        """Claims of the ID token that differ from the right ones."""
+        """Claims that override the correct ones in the ID token."""
         self.userinfo: dict[str, Any] = {"sub": "4711"}
         self._codes: dict[str, dict[str, str]] = {}
 
@@ -89,7 +89,7 @@ async def in_parts(request: web.Request, handler: Handler) -> web.StreamResponse
     answer = web.StreamResponse(status=whole.status, headers=whole.headers)
     await answer.prepare(request)
     await answer.write(whole.body[:5])
-    await asyncio.sleep(0.005)  # the client reads the first part alone
+    await asyncio.sleep(0.005)  # let the client read the first part before the rest arrives
     await answer.write(whole.body[5:])
     return answer
 

@@ -1,7 +1,7 @@
-"""A fake QEMU behind a QMP socket, with devices, their backends, disk mirrors and migration.
+"""Provides a fake QEMU behind a QMP socket, with devices, their backends, disk mirrors and migration.
 
-The real ``Monitor`` connects to it. A test can have each command refused, answered late, or end QEMU.
-Commands run one after the other, as in QEMU's main loop; out-of-band commands run at once.
+The real ``Monitor`` connects to it. For each command, a test can make this QEMU refuse it, answer late, or
+exit. Commands run one after the other, as in QEMU's main loop. Out-of-band commands run at once.
 """
 
 from __future__ import annotations
@@ -56,8 +56,9 @@ class Process:
 class QmpServer:
     """One fake QEMU.
 
-    ``fate`` gets each command's number and name and returns its outcome: ``""`` (normal), ``refused``,
-    ``late`` or ``gone``.
+    A test can set ``fate`` to a function that decides what happens to each command. The function gets the
+    command's number and name. It returns ``""`` (answer normally), ``refused``, ``late`` or ``gone`` (QEMU
+    exits).
     """
 
     def __init__(self) -> None:

@@ -61,7 +61,7 @@ def as_answered(value: object) -> object:
 
 
 class Replication:
-    """VM 100 of n1 with two disks, and a job to n2."""
+    """VM 100 on n1 with two disks, and a job that replicates it to n2."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -92,7 +92,10 @@ class Replication:
         await self.world.shared.write("replication.cfg", "local: 100-0\n\ttarget n2\n")
 
     async def run(self) -> Sent:
-        """Replicate, and wait until expired points are removed: qemu-img can't read the volumes meanwhile."""
+        """Run the job, and wait until its expired restore points are removed.
+
+        qemu-img can't read the volumes during the removal.
+        """
         sent = await self.sender.run(jobs(self.source.store)["100-0"], self.log)
         await self.idle()
         return sent
@@ -126,7 +129,7 @@ class Replication:
             assert not (await monitor.execute("human-monitor-command", {"command-line": command})).strip()
 
     def generation(self, node: str = "n1") -> str:
-        """The guest's ``vmgenid``."""
+        """Returns the guest's ``vmgenid``."""
         return self.world.nodes[node].manager.registry.config(100).text("vmgenid")
 
     def replica(self) -> Replica:
@@ -135,7 +138,7 @@ class Replication:
         return replica
 
     def holds(self) -> list[list[int]]:
-        """Returns the first byte of each MiB of each disk in the newest restore point."""
+        """Returns a sample of each disk in the newest restore point: the first byte of every MiB."""
         newest, found = self.replica().newest, []
         assert newest is not None
         for key in KEYS:

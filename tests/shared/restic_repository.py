@@ -1,6 +1,7 @@
-"""Creates restic repositories that open quickly, and locks in them, following restic's published format.
+"""Creates restic repositories and their lock files, following restic's published format.
 
-With a key from ``restic init``, each command would spend half a second on key derivation.
+These repositories open quickly. With a key from ``restic init``, each command would spend half a second on
+key derivation.
 """
 
 import base64

@@ -93,6 +93,6 @@ class Saved:
         image_io(kind.path(volume), kind.format(volume), f"read -P {pattern} {at}")
 
     def assert_free(self) -> None:
-        """Asserts that no lock, partial file or record is left."""
+        """Assert that the backup has left no lock, no partial archive and no state file."""
         assert self.node.manager.registry.lock(100) == ""
         assert not list(self.dump.glob("*.part")) and not list((self.node.paths.state / "backups").glob("*"))

@@ -20,7 +20,7 @@ AUTH_SELECTION, MINI_HEADER = 1 << 0, 1 << 3
 USUAL = AUTH_SELECTION | MINI_HEADER
 """The common capabilities of a current client."""
 _PREFERRED_COMPRESSION = 1 << 6
-"""A capability of the display channel."""
+"""The display channel's capability bit that lets the client choose the image compression."""
 
 _SET_ACK, _PING, _MAIN_INIT = 3, 4, 103
 _DRAW_COPY, _SURFACE_CREATE = 304, 314
@@ -36,7 +36,7 @@ class Picture:
 
     width: int
     height: int
-    """The size is that of the whole screen."""
+    """The height of the whole screen, not of the drawn area. The same holds for ``width``."""
     colours: int
     """The number of distinct colours in the drawn area."""
 

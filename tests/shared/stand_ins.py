@@ -8,7 +8,7 @@ from kvorum.interface import Identity
 
 
 class Everything:
-    """An authority that allows everything."""
+    """A permission check (``Authority``) that allows everything."""
 
     def allowed(self, identity: Identity, path: str, privilege: str) -> bool:
         return True

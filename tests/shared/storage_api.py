@@ -26,7 +26,7 @@ class Allow:
 
 
 class World:
-    """A node without tasks."""
+    """A node that can call the storage methods, but can't run tasks."""
 
     def __init__(self, root: Path) -> None:
         self.store, services, self.server = MemoryStore("n1"), Services(), FileServer(root)

@@ -19,7 +19,7 @@ MINE, THEIRS, TEMPLATE = 100, 200, 300
 
 
 class Rights:
-    """An authority that allows only the given (path, privilege) pairs."""
+    """A permission check (``Authority``) that allows only the given (path, privilege) pairs."""
 
     def __init__(self, given: set[tuple[str, str]]) -> None:
         self.given = given
@@ -35,7 +35,7 @@ class Rights:
 
 
 class Tenants:
-    """VM 100 of the caller, VM 200 of somebody else, and the template 300, on one storage."""
+    """Three guests on one storage: the caller's VM 100, another user's VM 200, and the template 300."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
@@ -52,9 +52,9 @@ class Tenants:
             await self.store.write(f"nodes/n1/qemu-server/{vmid}.conf", text)
 
     async def call(self, name: str, given: set[tuple[str, str]], **parameters: object) -> object:
-        """Calls a method as ``owner@pve`` with these privileges.
+        """Call an API method as ``owner@pve`` with the ``given`` privileges.
 
-        Returns its result, or its task unstarted.
+        Returns the method's result. If that is a task, the task has not been started.
         """
         services = Services()
         node = self.node

@@ -1,6 +1,8 @@
-"""Runs scenarios of HA in a simulated cluster, with commands that are written as lines.
+"""Runs HA scenarios in a simulated cluster. Each command of a scenario is a line of text.
 
-run({"vm:1": {"node": "n3"}}, ["network n3 off"])
+For example:
+
+    run({"vm:1": {"node": "n3"}}, ["network n3 off"])
 """
 
 from __future__ import annotations
@@ -40,7 +42,7 @@ _WORDS: Mapping[str, tuple[str, tuple[str, ...]]] = {
 
 
 def all_on(size: int = 3) -> list[str]:
-    """Return the commands that switch on all nodes."""
+    """Returns the commands that switch on all nodes."""
     return [f"power n{number} on" for number in range(1, size + 1)]
 
 
@@ -55,7 +57,7 @@ class Outcome(NamedTuple):
 
 
 def command(line: str) -> dict[str, Any]:
-    """Return a command of a scenario from a line such as ``migrate vm:1 n2``."""
+    """Returns the scenario command for a line such as ``migrate vm:1 n2``."""
     verb, *words = line.split()
     op, names = _WORDS[verb]
     numbers = ("seconds", "timeout", "running", "rounds")
@@ -70,7 +72,7 @@ def data(
     size: int = 3,
     **more: object,
 ) -> dict[str, Any]:
-    """Return a scenario in which all nodes (``n1`` to ``nSIZE``) are switched on, and the batches follow."""
+    """Returns a scenario that switches on ``size`` nodes and then runs the batches of commands."""
     nodes = [f"n{number}" for number in range(1, size + 1)]
     return {
         "nodes": {node: {"power": "off", "network": "off"} for node in nodes},

@@ -14,7 +14,7 @@ from typing import Literal
 
 
 class Undecided(Exception):
-    """The history has too many concurrent operations."""
+    """The history has too many concurrent operations to check."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,13 +1,18 @@
 """Extends the store's simulation with QNetd's ffsplit algorithm, whose votes are valid for one ring.
 
-Corosync and QNetd behave as follows (docs/design/cluster.md has an example). A ring's membership is complete
-only when the QDevice has answered for that ring, or ``sync_timeout`` has removed its vote. ffsplit gives the
-vote to one partition, and only after every connected node of the other partitions has acknowledged its No. A
-node that loses its connection to QNetd may keep the vote in the same ring for D seconds. It gets a No before
-it can get the vote again.
+A ring is one Corosync membership. ``store_world.py`` defines the times D and T. Corosync and QNetd behave as
+follows (docs/design/cluster.md has an example):
 
-So the vote counts at once if Corosync reports it for the current ring. If the store's group changes within a
-ring, Corosync reports nothing, and the vote counts after D + T.
+- Corosync completes a new ring only after the QDevice has answered for that ring, or after ``sync_timeout``
+  has removed the QDevice's vote.
+- ffsplit gives the vote to one partition. Before that, it denies the vote to every connected node of the
+  other partitions, and waits for their acknowledgements.
+- A node that loses its connection to QNetd may keep the vote in the same ring for D seconds. It always loses
+  the vote before it can get it again.
+
+So the simulated store counts the vote at once if Corosync reports it for the current ring. If the store's
+group changes within a ring, Corosync reports nothing. The store then waits D + T + ``PAUSE_SECONDS`` before
+it counts the vote.
 """
 
 from __future__ import annotations
@@ -24,10 +29,10 @@ Ring = tuple[int, int]
 
 @dataclass
 class Word:
-    """The votes that one node's Corosync has reported, and the store's view of them."""
+    """One node's view of the QDevice's vote: what Corosync has reported, and what the store has received."""
 
     said: deque[tuple[int, Ring]] = field(default_factory=deque)
-    """(vote, ring) on the way to the store, in order."""
+    """The (vote, ring) reports that the store has not received yet, oldest first."""
     losing: bool = False
     """The node has lost its connection to QNetd and has not noticed yet."""
     heard: Ring | None = None
@@ -37,9 +42,10 @@ class Word:
 
 
 class RingVotes(World):
-    """The world with ffsplit.
+    """A simulated cluster whose QNetd uses ffsplit.
 
-    With ``nacks_first`` off, QNetd reassigns the vote before the other nodes know of it, as lms does.
+    If ``nacks_first`` is false, QNetd behaves as with the algorithm lms. It then grants the vote to one
+    partition before the other nodes know that they have lost it.
     """
 
     nacks_first = True
@@ -50,7 +56,7 @@ class RingVotes(World):
         self.away = self.random.choice((0.0, 0.1, 0.4))
         """The probability that a node can't reach QNetd."""
         self.fickle = self.random.choice((0.0, 0.4))
-        """The probability that QNetd decides again before its last decision has settled."""
+        """The probability that QNetd reassigns the vote again within 1.5 s of a decision."""
 
     def step(self) -> None:
         """Takes one random step, and favours the events that depend on the vote."""
@@ -106,7 +112,10 @@ class RingVotes(World):
             self.say(node, 0)
 
     def grant(self, grant: int, chosen: frozenset[int], reaching: set[int]) -> None:
-        """Grants the vote once the side's ring has formed, because ffsplit waits for a stable membership."""
+        """Grant the vote to the ``chosen`` partition once its ring has formed.
+
+        ffsplit waits for a stable membership.
+        """
         if grant != self.grants or chosen not in self.sides:
             return
         there = [self.nodes[n] for n in sorted(chosen) if self.nodes[n].powered]
@@ -155,7 +164,7 @@ class RingVotes(World):
         life = node.life
         self.later(self.random.choice((0.0, 0.01, 0.3)), lambda: self.hear(node, life))
 
-    # The store, as CorosyncGroup informs it
+    # How the store learns of the vote (like CorosyncGroup)
 
     def hear(self, node: Node, life: int) -> None:
         if node.replica is None or node.life != life or node.frozen:
@@ -188,7 +197,7 @@ class RingVotes(World):
         if isinstance(event, MembersChanged) and node.joined and node.replica is not None:
             word = self.words[node.id]
             if event.ring == word.ring and word.heard == event.ring:
-                word.heard = None  # the group changed within the ring: the vote counts after D + T
+                word.heard = None  # the group changed within the ring, so the store must wait again
             word.ring = event.ring
             if node.ballot.qdevice and word.heard == event.ring:
                 self.tell(node, 1)

@@ -1,15 +1,21 @@
 """Simulates the store's replicas on a model of Corosync.
 
-The model has time, crashes, freezes, partitions, bad disks and a QDevice. It guarantees only what CPG
-guarantees. Messages of one ring arrive in one order. Members that stay together deliver the same messages
-before the next ring. A side that is cut off may miss the last messages of the others, but not its own.
-Messages that were not ordered yet are sent in the next ring. A process joins or leaves the group without a
-new ring. A crashed node loses the records that it has not synced.
+The model has time, crashes, freezes, partitions, bad disks and a QDevice. A *ring* is one Corosync
+membership, and a *side* is one part of a partitioned network. The model guarantees only what Corosync's
+process groups (CPG) guarantee:
 
-Datagrams bypass that order: they arrive late, out of order, twice or never, also across rings.
+- All members receive the messages of one ring in the same order.
+- Members that stay together receive the same messages before the next ring begins.
+- A side that is cut off may miss the last messages of the other sides, but never its own.
+- Messages that Corosync has not ordered yet are sent in the next ring.
+- A process joins or leaves the group without a new ring.
 
-A ring takes up to T to form. The QDevice gives its vote to an arbitrary side, or to none. A node that has
-lost the vote may still count it for D. A process that is not frozen handles its events within a second.
+Datagrams between the stores bypass Corosync. They may arrive late, out of order, twice, never, or in a later
+ring. A crashed node loses the records that it has not synced.
+
+A ring takes up to T (``T_SECONDS``) to form. The QDevice gives its vote to an arbitrary side, or to none. A
+node that has lost the vote may still count it for D (``D_SECONDS``). A process that is not frozen handles its
+events within a second.
 """
 
 from __future__ import annotations
@@ -85,7 +91,7 @@ STEPS = 400
 LEASES = ("a",)
 LEASE_SECONDS = (1.5, 3.0, 5.0)
 CLAIMS_FROM = 1_000_000
-"""The first request number of lease claims."""
+"""Requests for leases are numbered from this value, to tell them apart from other requests."""
 SHARED = tuple(f"shared/{number}" for number in range(6))
 
 
@@ -144,16 +150,16 @@ class Node:
     qdevice: int = 0
     settle_at: float | None = None
     carried_out: set[tuple[str, bytes]] = field(default_factory=set)
-    """The writes of the current history that the node has seen since its start."""
+    """The writes that the node has applied since it started or adopted another node's history."""
     seen: dict[str, str | None] = field(default_factory=dict)
-    """The files as the replica has reported them since its start."""
+    """The content of each file, according to the changes that the replica has reported."""
     shared: dict[int, dict[str, str | None]] = field(default_factory=dict)
-    """The shared files at each version that the node has seen since its start."""
+    """The content of the shared files by store version, for all versions since the node started."""
 
 
 @dataclass
 class Right:
-    """A lease as its owner sees it. ``until`` is in the world's time."""
+    """A lease as its owner sees it. ``until`` is in simulated time, not by the owner's clock."""
 
     name: str
     owner: str
@@ -173,9 +179,11 @@ class Asked:
     outcome: Outcome | None = None
     seen: str | None = None
     never_was: bool = False
-    """Whether a swap was refused because it expected a rolled-back write that was then applied again.
+    """Whether a swap was refused although the file had the expected content.
 
-    The checker can't distinguish the two writes, so the swap is left out of its history.
+    This happens if the write that the swap expected was rolled back and then applied again, in another
+    version. The linearizability checker can't tell the two writes apart, so the swap is left out of its
+    history.
     """
 
 
@@ -192,9 +200,9 @@ class World:
         for node in self.nodes.values():
             node.rate = self.random.uniform(0.99, 1.01)
         self.jumps = self.random.choice((0.03, 0.06, 0.2))
-        """The probability that about a second passes between two steps, instead of a hundredth."""
+        """The probability that about one second passes between two steps, instead of the usual 10 ms."""
         self.busy = self.random.choice((0.05, 0.15, 0.5))
-        """The probability that the node of a step gets a request."""
+        """The probability that a node gets a request when it takes a step."""
         self.deaf = self.random.choice((0.0, 0.1, 0.5, 1.0))
         """The probability that a datagram is lost."""
         self.without_datagrams: frozenset[int] = frozenset()
@@ -262,7 +270,7 @@ class World:
         self.carry_out(node, node.replica.step(Clock(self.now * node.rate, self.now)))
 
     def feed(self, node: Node, event: Event) -> None:
-        """Passes an event to the replica. Like the driver, it first passes the time if a tick is due."""
+        """Pass an event to the replica. If a clock tick is due, send that first, as the real driver does."""
         assert node.replica is not None
         if self.now - node.told >= TICK_SECONDS:
             self.tell_time(node)
@@ -394,7 +402,7 @@ class World:
         return number
 
     def claim(self, node: Node) -> None:
-        """Acquires, renews or releases a lease. A lease's holder may outlive its store."""
+        """Acquire, renew or release a lease. The holder may keep the lease after its store has crashed."""
         number = CLAIMS_FROM + len(self.claims)
         name, owner = self.random.choice(LEASES), f"n{node.id}"
         mine = [right for right in self.rights if (right.name, right.owner) == (name, owner)]
@@ -446,7 +454,7 @@ class World:
     # The group and the ring
 
     def leave(self, node: Node) -> None:
-        """Leaves the group without a new ring. Queued messages are either sent before that or dropped."""
+        """Make a node leave the group without a new ring. Its queued messages are sent first or dropped."""
         for _ in range(self.random.randint(0, len(node.outbox))):
             self.order(node)
         node.joined = False
@@ -519,7 +527,10 @@ class World:
             self.nodes[n].inbox.append(self.members_changed(n, ring, members))
 
     def lose_others_last(self, part: frozenset[int]) -> None:
-        """Drops some of the other sides' last messages, the same ones on all nodes of this side."""
+        """Make the nodes in ``part`` miss some of the last messages from the other sides.
+
+        All nodes in ``part`` miss the same messages.
+        """
         inboxes = [self.nodes[node].inbox for node in sorted(part)]
         common = set.intersection(*({a.number for a in inbox if a.number} for inbox in inboxes))
         newest_change = max((n for inbox in inboxes for n in _before_last_change(inbox)), default=0)
@@ -535,7 +546,7 @@ class World:
     # The QDevice
 
     def decide(self) -> None:
-        """Gives the vote to a random side or to none. The others lose it and notice within D."""
+        """Give the QDevice's vote to a random side or to none. All other nodes lose it within D."""
         chosen = self.random.choice(self.sides) if self.sides and self.random.random() < 0.85 else frozenset()
         self.give_vote(chosen)
 
@@ -683,7 +694,7 @@ class World:
         self.sync(node, self.random.randint(1, 3))
 
     def calm(self, seconds: float) -> None:
-        """Runs for so many seconds without new faults, and handles all events at once."""
+        """Run for ``seconds`` without new faults, and handle all events without delay."""
         until = self.now + seconds
         while self.now < until:
             busy = False
@@ -705,7 +716,10 @@ class World:
             self.thaw(node, node.life)
 
     def check_stable_partition(self) -> None:
-        """Checks that every write succeeds on a side that has had a stable majority of votes for 10 s."""
+        """Keep the current partition for 10 s, then check that the side with most of the votes can write.
+
+        A side needs more than half of all votes for this.
+        """
         self.mend()
         self.calm(STABLE_SECONDS + T_SECONDS)
         for side in self.sides:
@@ -764,7 +778,10 @@ class World:
 
 
 def _operation(asked: Asked) -> object | None:
-    """Converts a request for the checker. Returns ``None`` if it had no effect and observed nothing."""
+    """Convert a request for the linearizability checker.
+
+    Returns ``None`` if the request had no effect and observed nothing.
+    """
     kind = "swap" if asked.kind == "swap" else "read" if asked.kind == "read" else "write"
     value = asked.seen if kind == "read" else asked.value.decode()
     end = asked.answered_at
@@ -787,14 +804,20 @@ def _text(file: File | None) -> str | None:
 
 
 def _before_last_change(inbox: deque[Arrival]) -> list[int]:
-    """Returns the numbers of the messages from earlier configurations, which this change can't drop."""
+    """Returns the numbers of the messages that precede the last membership change in ``inbox``.
+
+    They belong to an earlier membership, so the next change must not drop them.
+    """
     events = list(inbox)
     last = max((i for i, a in enumerate(events) if a.number == 0), default=-1)
     return [a.number for a in events[:last] if a.number]
 
 
 def run(seed: int, *, steps: int = STEPS, size: int | None = None, qdevice: bool | None = None) -> World:
-    """Runs one random walk: faults, sometimes a stable partition, then healing. Raises if a check fails."""
+    """Run one random walk, and raise if a check fails.
+
+    The walk injects faults, sometimes checks a stable partition, and finally heals the cluster.
+    """
     return walk(World(seed, size=size, qdevice=qdevice), steps=steps)
 
 

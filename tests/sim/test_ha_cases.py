@@ -1,8 +1,8 @@
-"""Runs the scenarios of ha_cases.txt: every command, requested state, rule and policy of HA.
+"""Runs the scenarios in ha_cases.txt, which cover every command, requested state, rule and policy of HA.
 
-A block of that file lists the guests with their nodes, the commands, and the expected result. ``prefer`` and
-``only`` are node rules, with priorities. A pause follows each ``then``. There are three nodes unless ``size``
-sets another number.
+Each block of that file lists the guests with their nodes, the commands, and the expected result. ``prefer``
+and ``only`` are node affinity rules, with priorities. Each ``then`` line is a batch of commands, followed by
+a pause. There are three nodes unless ``size`` sets another number.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ CASES = (Path(__file__).parent / "ha_cases.txt").read_text().split("\n\n")
 
 
 def rule(number: int, text: str) -> dict[str, Any]:
-    """Return a rule from a line such as ``prefer vm:1 n2=1 n3=2`` or ``apart vm:1 vm:2``."""
+    """Returns the rule for a line such as ``prefer vm:1 n2=1 n3=2`` or ``apart vm:1 vm:2``."""
     how, *words = text.split()
     found: dict[str, Any] = {"id": f"rule{number}", "resources": [word for word in words if "=" not in word]}
     if how in ("together", "apart"):
@@ -32,7 +32,7 @@ def priorities(words: list[str]) -> dict[str, int]:
 
 
 def group(words: list[str]) -> dict[str, Any]:
-    """Return a group from the words of a line such as ``g n2=2 n3=1 nofailback restricted``."""
+    """Returns the group for the words of a line such as ``g n2=2 n3=1 nofailback restricted``."""
     flags = {flag: flag in words for flag in ("nofailback", "restricted")}
     return {"id": words[0], "nodes": priorities(words), **flags}
 

@@ -1,6 +1,6 @@
-"""Tests HA's guarantees in chosen sequences of faults, which random walks rarely reach.
+"""Tests HA's guarantees in hand-picked sequences of faults that random walks rarely reach.
 
-Some tests repeat their sequence without a safeguard, to show that the sequence needs this safeguard.
+Some tests run their sequence again with one safeguard disabled, to show that this safeguard is needed.
 """
 
 from __future__ import annotations
@@ -122,7 +122,10 @@ def test_guests_stay_off_while_the_only_node_left_is_in_maintenance() -> None:
 
 
 def paused_between_the_look_at_the_lease_and_the_feeding(seed: int) -> None:
-    """n3 is cut off. Its LRM pauses just before the lease ends, then feeds the watchdog just in time."""
+    """Cut n3 off, and pause its LRM just before its lease ends.
+
+    The LRM resumes and feeds the watchdog just before the watchdog would reset the node.
+    """
     world = World(random.Random(seed), THREE)
     world.run(30)
     node = world.hosts["n3"]
@@ -152,7 +155,10 @@ def test_feeding_the_watchdog_late_does_not_keep_a_guest_running(monkeypatch: Pa
 
 
 def votes_changed_behind_the_back_of_one_node() -> None:
-    """n1 gets a majority of its own while Corosync has lost n3; then n2 can reach only n3."""
+    """Give n1 a majority of the votes while n3 is outside Corosync's membership.
+
+    Then partition the network so that n2 can reach only n3, which still knows the old votes.
+    """
     world = calm(THREE)
     world.side["n3"] = 1
     world.reconnect()
@@ -178,7 +184,10 @@ def test_a_majority_by_new_votes_alone_takes_nothing_over(monkeypatch: Patch) ->
 
 
 def device_given_to_a_node_whose_lrm_was_paused(seed: int) -> None:
-    """n2 renews its lease with the QDevice's vote while n1's LRM is paused. Then n1 gets that vote."""
+    """Pause n1's LRM, so that n2 renews its lease with the QDevice's vote.
+
+    Then cut n2 off, give the vote to n1, and resume n1's LRM.
+    """
     world = World(random.Random(seed), DEVICE)
     world.run(30)
     paused, alone = world.hosts["n1"], world.hosts["n2"]
@@ -212,7 +221,10 @@ def test_a_node_waits_until_nobody_else_relies_on_the_device(monkeypatch: Patch)
 
 
 def takeover_delayed_by_a_partition(seed: int) -> None:
-    """Corosync loses n1 just before it takes n3's guest over. The change arrives after n3 has returned."""
+    """Power n3 off, and drop n1 from Corosync just before n1 writes the takeover of n3's guest.
+
+    The write reaches the store only after n3 has returned.
+    """
     world = World(random.Random(seed), THREE)
     world.run(30)
     world.power_off(world.hosts["n3"])
@@ -241,7 +253,10 @@ def test_a_takeover_that_arrives_late_is_refused(monkeypatch: Patch) -> None:
 
 
 def lease_returned_before_the_store(seed: int) -> None:
-    """n3 is cut off before its first lease and loses its guest. Then only its heartbeats arrive again."""
+    """Cut n3 off before it gets its first lease, so that another node takes over its guest.
+
+    Then let n3's heartbeats through again, while its store stays cut off.
+    """
     world = World(random.Random(seed), THREE)
     world.run(30)
     node = world.hosts["n3"]
@@ -254,7 +269,7 @@ def lease_returned_before_the_store(seed: int) -> None:
     world.side["n3"] = world.direct["n3"] = 1
     world.reconnect()
     world.run(30)
-    world.hosts["n1"].start_daemons()  # it forgets that n3 has been idle for a long time
+    world.hosts["n1"].start_daemons()  # n1 forgets that n3 has been idle for a long time
     world.run(2)
     world.direct["n3"] = 0
     world.run(10)

@@ -128,7 +128,7 @@ class Mutation:
     mutate: Callable[[Patch], None]
     shape: Shape = THREE
     first: int = 0
-    """The first seed to try. It is close to one that triggers the rare fault."""
+    """The first seed to try. If few seeds detect the mutation, this is set close to one of them."""
 
 
 MUTATIONS = [

@@ -67,7 +67,7 @@ def test_maintenance_empties_a_node_and_brings_its_guests_back() -> None:
 
 
 def test_a_start_that_fails_is_tried_again_then_elsewhere_then_given_up() -> None:
-    # The guest's number says how often its start fails: four times, then nine times.
+    # The id's second digit says how often the start fails: four times for fa:140, nine times for fa:190.
     guest = {"node": "n1", "max_restart": 1, "max_relocate": 2}
     assert run({"fa:140": guest})[:2] == ({"fa:140": "started n3"}, ["fa:140 n1>n2", "fa:140 n2>n3"])
     assert run({"fa:190": guest})[0] == {"fa:190": "error n3"}
@@ -115,7 +115,10 @@ def test_a_guest_that_was_being_created_when_its_node_died_is_not_recovered() ->
 
 
 def outcome(events: Iterable[Mapping[str, Any]]) -> dict[str, Any]:
-    """Returns a scenario's result: each resource's final state and route, the fenced nodes, the errors."""
+    """Returns a scenario's result.
+
+    It has each resource's final state and moves, the fenced nodes, and the resources that had an error.
+    """
     found: dict[str, Any] = {"final": {}, "route": {}, "fenced": [], "error": set()}
     for event in events:
         match event["kind"]:

@@ -1,9 +1,11 @@
 """Tests in random walks that restore points stay complete and correct after any crash.
 
-KVORUM_SEEDS sets the number of walks. The target uses the product's records and decisions; its volumes are
-lists of blocks in memory. It may die at any step, and a new daemon then continues from the stored state. The
-guest writes, crashes (which loses QEMU's dirty bitmaps), is rolled back, gains, loses and resizes disks, and
-is replaced by another guest.
+KVORUM_SEEDS sets the number of walks. The replication target runs the product's code for its records and
+decisions, but its volumes are lists of blocks in memory. It may die at any step, and a new daemon then
+continues from the stored state.
+
+Between runs, the guest may write, crash, be rolled back, or be replaced by another guest. A crash loses
+QEMU's dirty bitmaps. The guest's disks may also be added, removed or resized.
 """
 
 from __future__ import annotations
@@ -78,14 +80,14 @@ class FakeVolumes(Volumes):
 
 @dataclass
 class Guest:
-    """The source's guest. ``written`` has QEMU's dirty blocks since each restore point, by disk."""
+    """The replicated guest. ``written`` holds the blocks written since each restore point, by disk."""
 
     identity: str
     disks: dict[str, list[int]]
     written: dict[str, dict[str, set[int]]] = field(default_factory=dict)
 
     def since(self, base: str) -> dict[str, set[int]]:
-        """Returns the blocks written since a restore point, for the disks that have such a record."""
+        """Returns the blocks written since a restore point, by disk. Disks without a bitmap are left out."""
         return self.written.get(base, {})
 
 
@@ -105,7 +107,7 @@ class Walk:
         self.sent_too_much = 0
 
     def step(self) -> None:
-        """Counts a step of the target, and raises ``Died`` when none is left."""
+        """Count down the steps until the target's simulated crash, and raise ``Died`` at zero."""
         if self.left == 0:
             raise Died
         self.left -= 1
@@ -145,7 +147,7 @@ class Walk:
             self.guest = self.new_guest()
 
     async def run(self) -> bool:
-        """Runs the job once. Returns true unless the target dies at one of its steps."""
+        """Run the job once. Returns whether the target survived the run."""
         self.left = self.random.choice((-1, self.random.randrange(25)))
         guest = self.guest
         try:

@@ -1,6 +1,7 @@
 """Tests that the simulation detects deliberate bugs in the store's protocol.
 
-Each mutation removes one rule of the protocol. One of a limited number of seeds must then fail.
+Each mutation removes one rule of the protocol. The simulation must then fail within a limited number of
+seeds.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Tests the store's guarantees in random walks with crashes, freezes, partitions, bad disks and a QDevice.
 
 A failing seed is printed; ``store_world.run(seed, **shape)`` replays it. KVORUM_SEEDS sets the number of
-walks: 480 by default, 1,000 in CI, 100,000 in ``make soak``. Each mutation of ``test_store_mutations.py``
-fails within the first 400.
+walks: 480 by default, 1,000 in CI, 100,000 in ``make soak``. The first 400 seeds detect every deliberate bug
+in ``test_store_mutations.py``.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ def test_two_nodes_and_a_qdevice_never_fork(block: int) -> None:
 
 
 def test_nodes_without_datagrams_write_with_the_others() -> None:
-    """Such a node sends all messages through Corosync. The number of such nodes ranges from none to all."""
+    """Run walks in which no, some or all nodes can't use datagrams and send everything through Corosync."""
     counts: Counter[str] = Counter()
     for seed in range(max(60, SEEDS // 8)):
         it = world.World(seed)

@@ -1,4 +1,7 @@
-"""Tests two and four nodes with ffsplit, whose vote counts once Corosync reports it for the current ring."""
+"""Tests clusters of two and four nodes whose QDevice uses the algorithm ffsplit.
+
+The simulated store counts the QDevice's vote as soon as Corosync reports it for the current ring.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,10 @@ def test_no_acknowledged_write_is_lost(part: int) -> None:
 def test_the_simulation_catches_a_qnetd_that_reassigns_the_vote_too_early(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Checks the simulation itself, and shows why lms needs a longer wait."""
+    """Make QNetd behave as with the algorithm lms, and check that the simulation finds a lost write.
+
+    This shows why the store must wait longer with lms before it counts the vote.
+    """
     monkeypatch.setattr(votes.RingVotes, "nacks_first", False)
     with pytest.raises(AssertionError, match="was acknowledged and is lost"):
         for seed in range(400):

@@ -89,7 +89,10 @@ def test_a_member_with_a_new_address_rejoins_and_writes_wait_for_it(moved: tuple
 
 
 def test_the_checker_ignores_a_swap_that_expected_a_rolled_back_write() -> None:
-    """The request was applied again, so the file has the same content in another version (seed 76928)."""
+    """Check that a refused swap is ignored if the file has the expected content in another version.
+
+    This happens when a write is rolled back and applied again, as in the walk with seed 76928.
+    """
     it = three()
     node = it.nodes[1]
 

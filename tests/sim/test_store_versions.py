@@ -94,7 +94,10 @@ def test_the_others_keep_writing_while_a_node_is_upgraded() -> None:
 
 @pytest.mark.parametrize("seed", range(40))
 def test_nothing_is_lost_while_packages_change_at_any_moment(seed: int) -> None:
-    """Between faults, each node moves one package up or down. Adjacent packages share a wire version."""
+    """Upgrade or downgrade a random node every 40 steps of a walk with faults.
+
+    Each walk uses two consecutive packages, which have a wire version in common.
+    """
     it = Upgrades(seed, NEW)
     for node in it.nodes.values():
         it.start(node)

@@ -1,9 +1,11 @@
 """Tests that a change of votes is atomic, with a power cut or a partition after each of its steps.
 
-Each simulated node has a disk (the store's copy, corosync.conf, the trial) and a Corosync. That Corosync
-counts votes by its running configuration and expels nodes with an older version. The product's code makes the
-decisions (``judge``, ``trial``), and the seed sets the order of the nodes' steps. CI runs a sample of the
-walks; KVORUM_SOAK runs all.
+Each simulated node has a disk and a Corosync. The disk holds the store's copy of corosync.conf, the local
+file, and the record of an unconfirmed version (``Trial``). Corosync counts votes by its running
+configuration, and expels nodes that run an older version.
+
+The product's code makes the decisions (``judge``, ``decide``), and the seed sets the order of the nodes'
+steps. CI runs a sample of the walks. With KVORUM_SOAK, all walks run.
 """
 
 from __future__ import annotations
@@ -74,9 +76,10 @@ class World:
         return next(side for side in self.sides if node.number in side)
 
     def quorate(self, side: frozenset[int]) -> bool:
-        """Returns whether a side has quorum.
+        """Returns whether a side of the partition has quorum.
 
-        Each member casts the votes that its own configuration gives it. The highest expected total counts.
+        Each member casts the votes that its own configuration gives it. Together they need more than half of
+        the highest total that any member expects.
         """
         here = self.members(side)
         expected = max((m.running.total_votes for m in here if m.running), default=1)
@@ -86,7 +89,10 @@ class World:
         return 2 * votes > expected
 
     def meet(self) -> None:
-        """Forms the memberships: expels nodes with older versions, and syncs the store of a quorate side."""
+        """Form a membership on each side of the partition.
+
+        Nodes that run an older configuration are expelled. If the side has quorum, its stores are synced.
+        """
         for side in self.sides:
             here = self.members(side)
             newest = max((m.running.config_version for m in here if m.running), default=0)
@@ -221,13 +227,20 @@ def cuts(count: int) -> Iterator[tuple[str, tuple[int, ...]]]:
 
 
 def write(w: World, new: Configuration, reached: int) -> None:
-    """Writes to the stores of the first ``reached`` members. A write is acknowledged once all have it."""
+    """Write ``new`` to the stores of the first ``reached`` nodes.
+
+    A real write is acknowledged only once all members have it.
+    """
     for node in list(w.nodes.values())[:reached]:
         node.store = new
 
 
 def walks(count: int, seed: int) -> list[tuple[int, str, tuple[int, ...], int, int]]:
-    """Returns all walks or a sample: (seed, fault, nodes, members with the write, steps before the cut)."""
+    """Returns all walks for ``count`` nodes with KVORUM_SOAK, and otherwise a sample.
+
+    A walk is a tuple with five items: a seed, the kind of fault, the nodes that it hits, the number of nodes
+    that have received the write, and the number of steps before the fault.
+    """
     every = [
         (order, kind, numbers, reached, steps)
         for order in SEEDS
@@ -276,7 +289,7 @@ def again(w: World, after: tuple[int, ...]) -> None:
 
 
 def test_adding_two_votes_at_once_would_give_two_sides_quorum() -> None:
-    """``judge`` is right to refuse this change: after a cut at the right step, both sides have quorum."""
+    """Show why ``judge`` must refuse this change. A partition halfway through gives both sides quorum."""
     old, new = configuration((1, 1, 1), 5), configuration((1, 1, 3), 6)
     assert any("too large" in error for error in judge(old, new.text, {1, 2, 3}).errors)
     w = world(old, 1)

@@ -1,4 +1,7 @@
-"""Runs the built page in Debian's Chromium against the fake API. Each test gets a fresh world."""
+"""Runs the built page in Debian's Chromium against the fake API.
+
+The fake API's state (``fake_world.World``) is reset for each test.
+"""
 
 from __future__ import annotations
 
@@ -95,7 +98,11 @@ class Complaints:
 
     @property
     def of_the_page(self) -> list[str]:
-        """Returns the errors, except the browser's notes on non-2xx answers and on consoles closed early."""
+        """Returns the errors that are the page's fault.
+
+        The browser's messages about non-2xx answers, and about websockets closed while connecting, are left
+        out.
+        """
         left = "WebSocket is closed before the connection is established"
         return [
             text for text in self.all if not text.startswith("Failed to load resource") and left not in text
@@ -150,7 +157,7 @@ def kept_context(browser: Browser) -> Iterator[BrowserContext]:
 def page(kept_context: BrowserContext, server: FakeServer, complaints: Complaints) -> Iterator[Page]:
     """The page in English, logged in as root@pam with an existing ticket.
 
-    All tests load it in the same window, because a new one would compile all scripts again.
+    All tests load it in the same window, because a new window would compile all scripts again.
     """
     kept_context.clear_cookies()
     kept_context.add_cookies(

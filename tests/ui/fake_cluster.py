@@ -116,7 +116,7 @@ async def quorum(request: web.Request) -> web.Response:
 
 
 def explained(world: World) -> Json:
-    """Returns the answer of GET /kvorum/quorum. Two kinds of warning are enough for the tests."""
+    """Returns the answer to GET /kvorum/quorum. It has only the two kinds of warning that the tests need."""
     missing = [name for name in world.votes if name not in world.online]
     present = sum(world.votes.get(name, 0) for name in world.online) + world.device_votes
     answer: Json = {"quorate": int(world.quorate), "total": world.total, "needed": world.needed}
@@ -253,7 +253,7 @@ async def set_up_device(request: web.Request) -> web.Response:
         return refuse(400, "Parameter verification failed.", password="root is not let in there")
     address = str(form["address"])
     facts = {"QNetd host": f"{address}:5403", "State": "Connected", "Algorithm": "Fifty-Fifty split"}
-    done = lambda: world.device.update(facts)  # noqa: E731  # one line is what it is
+    done = lambda: world.device.update(facts)  # noqa: E731  # too short for a def
     return data(world.begin("pve", "qdevicesetup", address, [f"the QDevice at {address} votes"], done))
 
 

@@ -43,7 +43,7 @@ def shown(world: World) -> Shown:
 
 
 async def events(request: web.Request) -> web.StreamResponse:
-    """Streams the world's changes, which it polls 20 times a second, or one task's log."""
+    """Stream one task's log, or the changes of the fake cluster. Polls for changes 20 times a second."""
     world = request.app[WORLD]
     if world.events == "absent":
         return refuse(501, "Method 'GET /events' not implemented")
@@ -81,7 +81,7 @@ def is_there(request: web.Request) -> bool:
 
 
 async def tell_all(answer: web.StreamResponse, request: web.Request, world: World, last: str) -> None:
-    """Streams the changes after the event ``last``, even if another stream delivered that event."""
+    """Stream all changes since the event with the id ``last``, which may come from an earlier stream."""
     epoch = world.epoch
 
     def noted(state: Shown) -> str:

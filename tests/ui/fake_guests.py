@@ -90,7 +90,7 @@ class Inside:
             self.settings["unused0"] = value.partition(",")[0]
 
     def cloud_rows(self) -> list[Json]:
-        """Returns the rows of GET cloudinit: the values on the drive, and those after its regeneration."""
+        """Returns the rows of GET cloudinit: each setting's value on the drive, and its pending value."""
         told = {key: value for key, value in self.settings.items() if key.startswith(CLOUD)}
         told |= {"cipassword": "**********"} if "cipassword" in told else {}
         rows: list[Json] = []
@@ -141,7 +141,7 @@ class Consoles:
     """Records the actions of console clients."""
 
     keys: list[tuple[int, bool]] = field(default_factory=list)
-    """Keysyms that were pressed (true) or released."""
+    """The key events as (keysym, pressed). ``pressed`` is false for a release."""
     typed: str = ""
     open: int = 0
     close_with: str = ""

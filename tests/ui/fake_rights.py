@@ -39,7 +39,10 @@ _NEEDED = [
 
 
 def may(granted: Granted, path: str, privilege: str) -> bool:
-    """Returns whether a privilege is granted on the path, or else on its nearest parent with an entry."""
+    """Returns whether a privilege is granted on the path.
+
+    If ``granted`` has no entry for the path, the nearest parent with an entry decides.
+    """
     if path in granted:
         return privilege in granted[path]
     return path != "/" and may(granted, path.rpartition("/")[0] or "/", privilege)

@@ -53,7 +53,7 @@ INTERFACES: list[Json] = [
 
 @dataclass
 class Task:
-    """A task whose log gets one of ``steps`` per tick."""
+    """A fake task. Every 0.15 s, it moves one line from ``steps`` to its log."""
 
     upid: str
     node: str
@@ -147,26 +147,26 @@ class World:
     tasks: list[Task] = field(default_factory=list)
     requests: list[tuple[str, str, dict[str, str]]] = field(default_factory=list)
     clustered: bool = True
-    """Whether pve, the node that serves the API, is in the cluster or standalone."""
+    """Whether the node ``pve``, which serves the API, is in a cluster."""
     votes: dict[str, int] = field(default_factory=lambda: dict.fromkeys(NODES, 1))
     device: Json = field(default_factory=dict)
     """The QDevice's status; empty without one."""
     bad_links: dict[tuple[str, str, int], Json] = field(default_factory=dict)
-    """Faulty links: maps (node, to, link) to the fields that override its row."""
+    """The faulty links. Maps (node, to, link) to fields that override the link's row in the API's answer."""
     clocks: dict[str, float] = field(default_factory=dict)
     """How far nodes' clocks are ahead, in milliseconds."""
     join_tokens: list[Json] = field(default_factory=list)
     certificate: str = "cluster"
-    """Which certificate the page of pve shows."""
+    """The certificate that the node ``pve`` presents: ``cluster``, or ``former`` (from before its join)."""
     refuse_joins: dict[str, str] = field(default_factory=dict)
     """When set, a join is refused with these errors, by parameter."""
     joining: bool = False
-    """While a join changes the keys, all earlier tickets are refused, also for renewal."""
+    """Whether a join is replacing the ticket keys. If so, all tickets are refused, even for renewal."""
     storages: dict[str, bool] = field(default_factory=dict)
+    """Storages of the first node, and whether they answer."""
     storage_entries: list[Json] = field(
         default_factory=lambda: [{"storage": "local", "type": "dir", "path": "/var/lib/vz", "content": "iso"}]
     )
-    """Storages of the first node, and whether they answer."""
     hides_storages: bool = False
     """Whether all storages are hidden from the user."""
     memory: dict[str, int] = field(default_factory=dict)
@@ -180,7 +180,11 @@ class World:
     expired: bool = False
     """When set, every ticket is refused."""
     events: str = "told"
-    """How event streams behave: told (normal), held (as by a buffering proxy), absent, or cut at once."""
+    """How event streams behave.
+
+    ``told`` is normal. ``held`` sends nothing, as behind a buffering proxy. ``absent`` answers with status
+    501, and ``cut`` closes the connection at once.
+    """
     factors: list[Json] = field(default_factory=list)
     """The second factors of all users. If there is one, a login asks for it. The right code is 123456."""
     directory: bool = False
@@ -223,7 +227,7 @@ class World:
     def reset(self) -> None:
         """Resets the world. Tasks that still run belong to the old state and don't change the new one."""
         fresh = new_world().__dict__ | {"epoch": self.epoch + 1}
-        del fresh["streams"]  # only the server's thread may write it: a stream may be ending just now
+        del fresh["streams"]  # a stream may be ending just now, so only the server's thread may write this
         self.__dict__.update(fresh)
 
     def inside_of(self, vmid: int, guest: Json) -> Inside:

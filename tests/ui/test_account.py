@@ -64,7 +64,10 @@ class TestLogin:
 
 
 def with_security_key(page: Page, server: Any) -> Page:
-    """Gives the browser a security key. Opens the page by name, since keys don't work on IP addresses."""
+    """Give the browser a virtual security key.
+
+    The page is opened as ``localhost``, because security keys don't work with IP addresses.
+    """
     page.goto(server.address.replace("127.0.0.1", "localhost"))
     devices = page.context.new_cdp_session(page)
     devices.send("WebAuthn.enable")

@@ -376,7 +376,10 @@ class TestDevice:
         assert answered == {"address": "10.0.0.50", "answer": "LINE", "install": "1"}
 
     def test_the_qdevice_is_polled_while_it_is_on_the_screen(self, tab: Page, server: Any) -> None:
-        """No event reports its state. It connects some seconds after the setup, and may lose its host."""
+        """Check that the page polls the QDevice's state, because no event reports it.
+
+        The state does change: the QDevice connects some seconds after the setup, and may later lose QNetd.
+        """
         server.world.device = {"QNetd host": "10.0.0.50:5403", "State": "Connecting"}
         tab.reload()
         device = tab.get_by_role("region", name="QDevice")

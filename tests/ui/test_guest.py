@@ -27,7 +27,7 @@ def last(server: Any) -> tuple[str, str, dict[str, str]]:
 
 
 def inside(server: Any) -> Any:
-    """The settings and snapshots of guest 100."""
+    """Returns the settings and snapshots of guest 100."""
     return server.world.inside_of(100, server.world.guests[100])
 
 

@@ -19,7 +19,7 @@ def open_tab(page: Page) -> Locator:
 
 
 def manage(page: Page, vmid: int) -> Locator:
-    """Opens a guest's HA dialog from its menu More."""
+    """Open a guest's HA dialog from the guest's "More" menu."""
     page.evaluate(f"location.hash = '#/guest/{vmid}'")
     page.get_by_role("button", name="More", exact=True).click()
     page.get_by_role("menuitem", name="Manage HA").click()

@@ -121,7 +121,7 @@ def test_a_buffered_stream_is_reported_and_the_page_polls_slowly(page: Page, ser
     page.clock.run_for(6_000)
     expect(tree_row(page, "mail")).to_contain_text("running")
     world.events = "told"
-    for _ in range(40):  # a second at a time, because the answer takes real time
+    for _ in range(40):  # advance the fake clock in steps, because the server's answer takes real time
         page.clock.run_for(1_000)
         page.wait_for_timeout(50)
         if world.streams == 1:

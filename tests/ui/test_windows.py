@@ -78,7 +78,8 @@ def test_ten_windows_stay_live_with_two_running_logs_while_some_close(
     until(page, lambda: world.streams == 3)
     all_hear(server, pages, "running")
     left = dict(enumerate(pages))
-    for number in (9, 1, 2, 3, 5, 6, 7, 8):  # ``page`` reads the stream at first; its fixture closes it
+    # Window 0 is ``page``, which reads the stream at first. Only its fixture may close it.
+    for number in (9, 1, 2, 3, 5, 6, 7, 8):
         left.pop(number).close()
         task.log.append(f"window {number} closed")
         expect(log).to_contain_text(f"window {number} closed")
