@@ -80,8 +80,8 @@ export function DiskFields({ node, disk, onChange, isNew, error, prefix = "" }: 
       />
       {!isNew && (
         <div className="kv-pair">
-          <Field id={`${prefix}mbps_rd`} label={t.hardware.readLimit} holds="number" value={disk.options.mbps_rd ?? ""} onChange={(text) => set({ mbps_rd: text })} />
-          <Field id={`${prefix}mbps_wr`} label={t.hardware.writeLimit} holds="number" value={disk.options.mbps_wr ?? ""} onChange={(text) => set({ mbps_wr: text })} />
+          <Field id={`${prefix}mbps_rd`} label={t.hardware.readLimit} holds="MB/s" value={disk.options.mbps_rd ?? ""} onChange={(text) => set({ mbps_rd: text })} />
+          <Field id={`${prefix}mbps_wr`} label={t.hardware.writeLimit} holds="MB/s" value={disk.options.mbps_wr ?? ""} onChange={(text) => set({ mbps_wr: text })} />
         </div>
       )}
     </>

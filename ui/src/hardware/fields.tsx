@@ -134,7 +134,7 @@ export function NicFields({ node, nic, onChange, error }: NicProps) {
       <Field id="mac" label={t.hardware.mac} holds="mac" value={nic.mac} onChange={(mac) => onChange({ ...nic, mac })} placeholder={t.hardware.macMade} />
       <div className="kv-pair">
         <Field id="tag" label={t.hardware.vlan} holds="whole" value={nic.options.tag ?? ""} onChange={(text) => set("tag", text)} />
-        <Field id="rate" label={t.hardware.rate} holds="number" value={nic.options.rate ?? ""} onChange={(text) => set("rate", text)} />
+        <Field id="rate" label={t.hardware.rate} holds="MB/s" value={nic.options.rate ?? ""} onChange={(text) => set("rate", text)} />
       </div>
       <CheckField
         id="link_down"

@@ -25,6 +25,7 @@ export const deTrouble: Shape<typeof enTrouble> = {
       number: "Geben Sie eine Zahl ein, etwa 1,5.",
       MiB: "Geben Sie eine Größe ein, etwa 4096 oder 4 GiB.",
       GiB: "Geben Sie eine Größe ein, etwa 32 oder 1,5 TiB.",
+      "MB/s": "Geben Sie eine Rate in Byte pro Sekunde ein, etwa 100 MB/s oder 512 kB/s.",
     },
     editedNow: "Jemand anderes hat das inzwischen geändert. Wenn Sie speichern, ersetzt Ihre Eingabe den aktuellen Wert:",
   },

@@ -23,6 +23,7 @@ export const enTrouble = {
       number: "Enter a number, such as 1.5.",
       MiB: "Enter a size, such as 4096 or 4 GiB.",
       GiB: "Enter a size, such as 32 or 1.5 TiB.",
+      "MB/s": "Enter a rate in bytes per second, such as 100 MB/s or 512 kB/s.",
     },
     editedNow: "Somebody else has changed this meanwhile. If you save, yours replaces it. Current value:",
   },

@@ -148,7 +148,7 @@ function Add({ guest, cluster, jobs, onClose }: { guest: Guest; cluster: Cluster
         hint={t.replication.bootTestHint}
         error={errors["boot-test"]}
       />
-      <Field id="rate" label={t.replication.rate} value={rate} onChange={setRate} hint={t.replication.rateHint} error={errors.rate} />
+      <Field id="rate" label={t.replication.rate} holds="MB/s" value={rate} onChange={setRate} hint={t.replication.rateHint} error={errors.rate} />
     </Dialog>
   );
 }

@@ -111,7 +111,7 @@ export function Field({ id, label, value, onChange, secret, holds = "text", hint
   );
 }
 
-const MODES = { text: "text", mac: "text", whole: "numeric", number: "decimal", MiB: "decimal", GiB: "decimal" } as const;
+const MODES = { text: "text", mac: "text", whole: "numeric", number: "decimal", MiB: "decimal", GiB: "decimal", "MB/s": "decimal" } as const;
 
 /** Returns whether a form has a field whose text can't be parsed, and moves the focus to the first such field. */
 export function isUnread(form: HTMLFormElement): boolean {

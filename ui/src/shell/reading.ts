@@ -1,7 +1,7 @@
 /** Converts typed input to the API's format. It handles spaces, decimal commas, units and MAC address notations. Pure. */
 
-/** The kind of value in a field: any text, a whole number, a number, a size in MiB or GiB, or a MAC address. */
-export type Holds = "text" | "whole" | "number" | "MiB" | "GiB" | "mac";
+/** The kind of value in a field: any text, a whole number, a number, a size in MiB or GiB, a rate, or a MAC address. */
+export type Holds = "text" | "whole" | "number" | "MiB" | "GiB" | "MB/s" | "mac";
 
 /** Returns the text for the API, or undefined if the input is ambiguous or invalid. */
 export function read(typed: string, holds: Holds): string | undefined {
@@ -13,7 +13,9 @@ export function read(typed: string, holds: Holds): string | undefined {
   const number = decimal(parts?.[1] ?? "");
   if (number === undefined) return undefined;
   if (holds === "number") return String(number);
-  const power = (parts?.[2] ?? "") === "" ? POWERS.indexOf(holds.charAt(0)) : powerOf(parts?.[2] ?? "");
+  const unit = parts?.[2] ?? "";
+  if (holds === "MB/s" && unit.endsWith("b/s")) return undefined; // Mb/s means megabits
+  const power = unit === "" ? POWERS.indexOf(holds.charAt(0)) : powerOf(holds === "MB/s" ? unit.replace(/\/s$/i, "") : unit);
   if (power < 0) return undefined;
   const size = number * 1024 ** (power - POWERS.indexOf(holds.charAt(0)));
   return holds === "MiB" && !Number.isInteger(size) ? undefined : String(size);
