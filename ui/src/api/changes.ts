@@ -84,7 +84,16 @@ const CERTIFICATE_FILE = /^nodes\/([^/]+)\/[^/]+-ssl\.pem$/;
 const GUEST_FILE = /^nodes\/[^/]+\/qemu-server\/(\d+)\.conf$/;
 
 /** Data that comes from a guest's configuration file. */
-const OF_GUEST = ["config", "pending", "snapshots", "guest", "migrate"];
+const OF_GUEST = ["config", "pending", "snapshots", "guest", "migrate", "cloudinit"];
+/** Data that comes from other configuration files, by the file's path. */
+const OF_FILE = new Map<string, Stale[]>([
+  ["corosync.conf", CLUSTER],
+  ["user.cfg", [["account"], ["rights"], ["pools"]]],
+  ["storage.cfg", [["storage entries"], ["storages"]]],
+  ["jobs.cfg", [["backup jobs"], ["realm-sync"]]],
+  ["replication.cfg", [["replication"]]],
+  ["notifications.cfg", [["notifications"]]],
+]);
 
 /**
  * Returns the query keys of the data that the changes make outdated.
@@ -112,11 +121,10 @@ export function madeStale(
 function staleByFile(path: string): Stale[] {
   const vmid = GUEST_FILE.exec(path)?.[1];
   if (vmid !== undefined) return OF_GUEST.map((what) => [what, Number(vmid)]);
-  if (path === "corosync.conf") return CLUSTER;
   const node = CERTIFICATE_FILE.exec(path)?.[1];
   if (node !== undefined) return [["certificate", node], ["join"]];
   if (path.startsWith("ha/")) return [["ha"]];
-  return path === "user.cfg" ? [["account"], ["rights"]] : [];
+  return OF_FILE.get(path) ?? [];
 }
 
 function staleByRow(

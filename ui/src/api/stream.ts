@@ -73,7 +73,7 @@ export function listen(hearer: Hearer): () => void {
     }).then((status) => say({ kind: "ended", status, luck: Math.random() }));
   };
   const onVisibility = () => happen({ kind: document.hidden ? "hidden" : "shown" });
-  const onOnline = () => happen({ kind: "shown" });
+  const onOnline = () => document.hidden || happen({ kind: "shown" });
   const ticking = setInterval(() => happen({ kind: "tick" }), TICK_MS);
   document.addEventListener("visibilitychange", onVisibility);
   window.addEventListener("online", onOnline);
