@@ -28,6 +28,20 @@ def press(page: Page, name: str) -> None:
     page.get_by_role("dialog").get_by_role("button", name=name, exact=True).click()
 
 
+def test_a_dropped_disk_image_is_recognised_like_a_chosen_one(page: Page, content: Any) -> None:
+    dropped = page.evaluate_handle(
+        """() => {
+            const transfer = new DataTransfer();
+            transfer.items.add(new File(["QFI", new Uint8Array(1000)], "noble-cloudimg.img"));
+            return transfer;
+        }"""
+    )
+    content.dispatch_event("drop", {"dataTransfer": dropped})
+    expect(page.locator("#type")).to_have_value("import")
+    press(page, "Upload")
+    expect(content.get_by_role("row", name="noble-cloudimg.qcow2")).to_contain_text("Disk image")
+
+
 def test_a_file_is_uploaded_with_its_content_type(page: Page, server: Any, content: Any) -> None:
     content.get_by_role("button", name="Upload").click()
     file = {"name": "noble-cloudimg.img", "mimeType": "", "buffer": b"QFI\xfb" + bytes(1000)}

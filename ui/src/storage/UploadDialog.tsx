@@ -1,6 +1,6 @@
 /** Uploads a file from the user's computer to a storage. */
 
-import { useState } from "react";
+import { useEffect, useState } from "react";
 import { FormGroup } from "@patternfly/react-core";
 import type { VolumeRow } from "../api/guest";
 import { beginUpload } from "../api/uploads";
@@ -30,14 +30,23 @@ export function UploadDialog({ node, storage, taken, rows, dropped, onClose }: P
   const [name, setName] = useState(dropped?.name ?? "");
   const [checksum, setChecksum] = useState("");
   const [qcow2, setQcow2] = useState(true);
-  const choose = async (next: File | undefined) => {
+  const imports = taken.includes("import");
+  // A name such as disk.img doesn't tell the format, so the file's first bytes decide.
+  useEffect(() => {
+    if (!file) return;
+    let current = true;
+    void isQcow2(file).then((disk) => {
+      if (!current) return;
+      setQcow2(disk);
+      if (disk && imports) setKind("import");
+    });
+    return () => void (current = false);
+  }, [file, imports]);
+  const choose = (next: File | undefined) => {
     setFile(next);
     if (!next) return;
     setName(next.name);
-    const disk = await isQcow2(next);
-    setQcow2(disk);
-    const said = kindOf(next.name, taken);
-    setKind((before) => (disk && taken.includes("import") ? "import" : (said ?? before)));
+    setKind((before) => kindOf(next.name, taken) ?? before);
   };
   const sum = checksumIn(checksum);
   const sent = nameAs(kind, name, qcow2);
@@ -61,7 +70,7 @@ export function UploadDialog({ node, storage, taken, rows, dropped, onClose }: P
         {dropped ? (
           <span className="kv-mono">{dropped.name}</span>
         ) : (
-          <input id="file" type="file" className="kv-file" onChange={(event) => void choose(event.target.files?.[0])} />
+          <input id="file" type="file" className="kv-file" onChange={(event) => choose(event.target.files?.[0])} />
         )}
       </FormGroup>
       <TypeField taken={taken} value={kind} onChange={setKind} />
