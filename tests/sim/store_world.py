@@ -809,7 +809,7 @@ def _before_last_change(inbox: deque[Arrival]) -> list[int]:
     They belong to an earlier membership, so the next change must not drop them.
     """
     events = list(inbox)
-    last = max((i for i, a in enumerate(events) if a.number == 0), default=-1)
+    last = max((i for i, a in enumerate(events) if a.number == 0), default=0)
     return [a.number for a in events[:last] if a.number]
 
 

@@ -208,11 +208,6 @@ class World:
         return {tuple(v.votes for v in n.running.nodes) for n in self.nodes.values() if n.running}
 
 
-def _own_votes(node: Node) -> int:
-    assert node.running is not None
-    return next((one.votes for one in node.running.nodes if one.nodeid == node.number), 0)
-
-
 def world(old: Configuration, seed: int) -> World:
     nodes = {node.nodeid: Node(node.nodeid, old, old, running=old) for node in old.nodes}
     return World(nodes, [frozenset(nodes)], random.Random(seed))
