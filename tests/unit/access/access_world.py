@@ -1,4 +1,7 @@
-"""Calls the methods of ``access`` as the daemons do, with identity and parameters, on an in-memory store."""
+"""Calls the API methods of ``access`` on an in-memory store.
+
+Like the daemons, it checks the caller's permissions and passes the parameters as text.
+"""
 
 from __future__ import annotations
 

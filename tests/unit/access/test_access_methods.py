@@ -1,4 +1,4 @@
-"""Tests the methods of /access and the changes of /pools, on an in-memory store."""
+"""Tests the methods under /access and the methods that change /pools, on an in-memory store."""
 
 import asyncio
 import json
@@ -394,7 +394,7 @@ async def totp(world: World) -> pyotp.TOTP:
 
     await world.call("PUT", "/access/password", userid="joe@pve", password="correct horse")
     made = await generator(world)
-    world.clock.now = time.time() + 120  # later than the code that was used to add it
+    world.clock.now = time.time() + 120  # past the code that registered the generator
     return made
 
 

@@ -43,7 +43,10 @@ def test_a_ticket_names_its_user_on_every_node_with_the_same_keys(
 def test_keys_follow_the_store_even_when_it_is_replaced(
     authentication: Authentication, store: MemoryStore, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A join or a leave replaces the database, and its version numbers restart."""
+    """Joining or leaving a cluster replaces the store's database.
+
+    The version numbers then start again, so a new key file can have the same version as the old one.
+    """
     ticket, _ = authentication.issue("root@pam")
     assert authentication.identify(Credentials(ticket=ticket), changes=False) is not None
     other = MemoryStore("n1")

@@ -1,4 +1,4 @@
-"""Tests how the users and groups of directories and providers get into user.cfg, without a server."""
+"""Tests importing users and groups from LDAP directories and OpenID providers, without a real server."""
 
 from kvorum.access.changes import Draft
 from kvorum.access.directory.client import FoundGroup, FoundUser

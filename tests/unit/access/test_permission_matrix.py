@@ -1,7 +1,8 @@
-"""Tests that each method shared with the known API admits exactly the callers that its schema admits.
+"""Tests that each method of the Proxmox VE API admits exactly the callers that the API's schema allows.
 
-The permission expressions come from the schema (``schema_permissions.json``: method, path, permissions,
-whether API tokens may call it), never from our declarations. This module evaluates them with its own code.
+The file ``schema_permissions.json`` has the schema's facts for each method: verb, path, permission
+expression, and whether API tokens may call it. The expressions never come from Kvorum's own declarations, and
+this module evaluates them with its own code.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ CALLER = "caller@pve"
 OTHER = "other@pve"
 GROUP = "staff"
 VALUES = {"node": "n1", "vmid": "100", "newid": "200", "userid": OTHER, "path": "/vms/100", "groups": GROUP}
-"""Values for the parameters in expressions. Any other parameter gets its own name as value."""
+"""The values of the parameters in permission expressions. An unlisted parameter has its name as its value."""
 
 METHODS = {(m.verb, m.path): m for m in packages.methods()}
 BOTH = sorted(SCHEMA.keys() & METHODS.keys())

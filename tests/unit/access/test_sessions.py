@@ -1,4 +1,4 @@
-"""Tests that a new password, a new factor or a command ends a user's sessions everywhere."""
+"""Tests that a user's sessions end on all nodes after a new password, a new second factor, or on request."""
 
 from __future__ import annotations
 

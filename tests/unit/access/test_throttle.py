@@ -36,10 +36,10 @@ async def test_failures_slow_down_their_own_address_and_user_only(monkeypatch: p
     async with throttle.attempt("a", "root@pam"):
         pass
     await fail(throttle)
-    assert slept[5:] == [2.0, 0.0]  # a success clears the account
+    assert slept[5:] == [2.0, 0.0]  # a successful login resets the account's delay
     now += 10_000
     await fail(throttle)
-    assert slept[7:] == [0.0]  # so does time
+    assert slept[7:] == [0.0]  # the delay is also reset after a long time
 
 
 async def test_too_many_at_once_are_refused_without_waiting() -> None:

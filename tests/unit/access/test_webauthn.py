@@ -136,7 +136,7 @@ async def test_a_key_is_registered_once_for_the_user_who_was_asked(world: World)
 async def test_a_user_may_have_ten_keys_and_their_login_fits_into_a_request(world: World) -> None:
     keys = [SoftAuthenticator(PAGE) for _ in range(10)]
     for key in keys:
-        key.id = key.id * 8  # as long as those of many platforms
+        key.id = key.id * 8  # many platforms use ids of this length
         await register(world, key)
     with pytest.raises(KvorumError, match="at most 10 are allowed; remove one"):
         await register(world, SoftAuthenticator(PAGE))

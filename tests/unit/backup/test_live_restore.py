@@ -1,4 +1,7 @@
-"""Tests live restore: the VM starts at once, and ends up with all its disks or is removed."""
+"""Tests live restore, in which the VM starts at once.
+
+In the end, the VM either has all its disks or is removed.
+"""
 
 from __future__ import annotations
 
@@ -86,7 +89,7 @@ async def restored(tmp_path: Path) -> AsyncIterator[Restored]:
 
 
 def before_mirroring(monkeypatch: pytest.MonkeyPatch, act: Callable[[RunningGuest], Awaitable[None]]) -> None:
-    """Runs an action while the VM still runs from the backup alone."""
+    """Make a live restore call ``act`` once, after the VM has started and before its disks are copied."""
     real = live.mirror_to
     done = False
 

@@ -103,7 +103,7 @@ async def until(condition):
 
 
 def uploader():
-    """Returns the restic that has the guest's disks open."""
+    """Returns the restic process that has the guest's disks open, or ``None`` if there is none."""
     for child in psutil.Process().children(recursive=True):
         with contextlib.suppress(psutil.Error, OSError):
             if any("/mount/drive-" in str(fd.readlink()) for fd in Path(f"/proc/{child.pid}/fd").iterdir()):

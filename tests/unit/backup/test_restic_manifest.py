@@ -1,4 +1,8 @@
-"""Tests that a piece keeps its timestamp only while its content is the same, because restic then skips it."""
+"""Tests the manifest of a restic backup, which stores each disk as many files (pieces).
+
+restic skips a file whose modification time is unchanged. So a piece may keep its time only while its content
+stays the same.
+"""
 
 import random
 

@@ -89,7 +89,10 @@ class World(ImagesWorld):
         image_io(kind.path(volume), kind.format(volume), f"read -P {pattern} {at} {size}")
 
     def assert_sound(self) -> None:
-        """Checks that VM 100 is absent, old or restored, and that no orphaned image or intent is left."""
+        """Check that VM 100 is absent, unchanged or fully restored.
+
+        Also check that no orphaned image and no record in the intent log is left.
+        """
         named = set()
         for vmid in self.texts:
             config = self.config(vmid)
@@ -271,7 +274,7 @@ async def test_a_guest_is_created_from_a_backup_with_settings_of_ones_own(tmp_pa
 async def overwrite(
     world: World, rights: set[tuple[str, str]], ha: HighAvailability | None = None, **options: Any
 ) -> Work:
-    """Asks to overwrite VM 100, as a user who may read the backup and has these other rights."""
+    """Request a restore that overwrites VM 100. The user may read the backup, and also has ``rights``."""
     name = "vzdump-qemu-104-2026_03_13-21_00_04.vma.zst"
     text = (world.store.read("storage.cfg") or pytest.fail("gone")).text
     if "backup" not in text:

@@ -1,4 +1,7 @@
-"""Tests the restore test: its VM is isolated, its result is reported, and it leaves nothing behind."""
+"""Tests the feature "restore test", which checks a backup by booting it in a temporary VM.
+
+The VM must be isolated, the result must be reported, and nothing may be left behind.
+"""
 
 from __future__ import annotations
 

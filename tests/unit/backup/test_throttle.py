@@ -1,4 +1,4 @@
-"""Tests that a backup pauses only while a busy guest needs it."""
+"""Tests that a backup pauses only while it slows down a busy guest."""
 
 import asyncio
 import random
@@ -22,7 +22,11 @@ from kvorum.guests.errors import QmpLost
 
 
 def backup(loss, busy=1.0, work_s=100, scratch=0):
-    """Simulates a backup. Returns the guest's total loss, and the backup's slowdown factor."""
+    """Simulate a backup during which the guest loses the fraction ``loss`` of its write rate.
+
+    Returns the guest's average loss including the backup's pauses, and the factor by which the pauses
+    lengthen the backup.
+    """
     dice, throttle = random.Random(1), Throttle()
 
     def writes(seconds, rate):

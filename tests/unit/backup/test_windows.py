@@ -39,7 +39,7 @@ DISKS = {
 
 
 def without_table(path: Path) -> None:
-    """Removes the seek table, as in a file from a version that wrote none."""
+    """Remove the archive's seek table, as if an older version had written the archive without one."""
     with path.open("r+b") as file:
         starts = seek_table.read(file)
         assert starts is not None

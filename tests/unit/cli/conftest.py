@@ -81,13 +81,13 @@ def table() -> Table:
 
 @dataclass
 class Api:
-    """The fake daemon's answers by ``VERB /path``, and the calls that it has received."""
+    """A fake daemon. It holds the answer for each ``VERB /path``, and records the calls that it receives."""
 
     socket: Path
     answers: dict[str, list[tuple[str, bytes]]] = field(default_factory=dict)
     asked: list[tuple[str, str, list[tuple[str, str]]]] = field(default_factory=list)
     otherwise: tuple[str, bytes] = ("501 Not Implemented", b"{}")
-    """The answer to all other calls."""
+    """The answer to a call that has no entry in ``answers``."""
 
     def answer(self, key: str, *data: object) -> None:
         """Sets the answers to successive calls of ``key``. The last answer repeats."""

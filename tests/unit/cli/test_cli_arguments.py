@@ -34,7 +34,7 @@ def test_an_array_collects_its_values(table: Table) -> None:
 
 
 def test_the_last_of_several_values_counts_as_with_getopt(table: Table) -> None:
-    """Scripts add their own options after the usual ones."""
+    """The last value of a repeated option counts, because scripts append options to override earlier ones."""
     assert parsed(table, "set 100 --name a --onboot --name b --onboot 0") == {
         "node": "n1", "vmid": "100", "name": "b", "onboot": "0"
     }  # fmt: skip

@@ -29,7 +29,7 @@ class Terminal:
             os.execv(sys.executable, [sys.executable, "-c", code, *argv])
 
     def expect(self, text: str) -> None:
-        """Reads until the text appears, and discards the output up to its end."""
+        """Read until ``text`` appears. Discard the output up to and including ``text``."""
         end = time.monotonic() + DEADLINE_S
         while text not in self.seen:
             assert select.select([self._fd], [], [], max(0, end - time.monotonic()))[0], self.seen

@@ -12,7 +12,10 @@ from kvorum.cli.failures import CallRefused, DaemonSilent
 
 
 def raw_answer(path: Path, answer: bytes, verb: str = "GET", asked: list[bytes] | None = None) -> object:
-    """Returns the client's result for this raw answer, and appends its request to ``asked``."""
+    """Returns the client's result when the server replies with the bytes ``answer``.
+
+    The client's request is appended to ``asked``.
+    """
     with socket.socket(socket.AF_UNIX) as listening:
         listening.bind(str(path))
         listening.listen()

@@ -21,7 +21,7 @@ from kvorum.cli.main import main
 from kvorum.cli.websocket import WebSocketClient
 
 BIG = bytes(range(256)) * 1200 + b"that is all"
-"""Too large for a websocket frame with a short header."""
+"""A message that is too large for a websocket frame with a short header."""
 
 
 class Daemon:

@@ -30,7 +30,10 @@ def chunk(data: bytes) -> bytes:
 
 @pytest.fixture
 def daemon(tmp_path: Path) -> Iterator[Callable[..., tuple[Path, list[bytes]]]]:
-    """Yields a function that starts a daemon with one answer per connection, and records the requests."""
+    """Yields a function that starts a fake daemon, which sends one of the given answers per connection.
+
+    The function returns the daemon's socket path and a list that collects the requests.
+    """
     path = tmp_path / "pvedaemon.sock"
     server = socket.socket(socket.AF_UNIX)
     server.bind(str(path))

@@ -1,4 +1,4 @@
-"""Tests the checks before a create or join, which report all problems at once."""
+"""Tests the checks before a node creates or joins a cluster. They report all problems at once."""
 
 import pytest
 

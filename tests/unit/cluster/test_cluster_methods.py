@@ -24,7 +24,10 @@ N1 = Member(name="n1", nodeid=1, address="10.0.0.1", online=True)
 
 
 class Corosync(LocalCorosync):
-    """A Corosync that runs one version of the context's configuration, and calls back on a reload."""
+    """A fake Corosync that runs the store's corosync.conf under the given version number.
+
+    A reload only calls ``on_reload``.
+    """
 
     def __init__(self, ctx: Context, version: int, on_reload: Callable[[], object]) -> None:
         self._runs = Running.of(configuration(ctx).with_version(version))
@@ -62,7 +65,10 @@ async def test_a_node_is_added_and_gets_the_clusters_files(ctx: Context) -> None
 async def test_an_addition_with_unknown_outcome_is_checked_before_it_is_retried(
     ctx: Context, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Adding a node changes the quorum that its own acknowledgement needs."""
+    """The write that adds a node can have an unknown outcome.
+
+    The write changes the number of votes needed for quorum, and its acknowledgement needs quorum.
+    """
     transact, fates = MemoryStore.transact, ["lost", "done"]
 
     async def unknown(store: MemoryStore, *args: object, **kwargs: object) -> int:
@@ -128,7 +134,10 @@ async def test_a_node_whose_join_failed_is_taken_off_the_list(ctx: Context) -> N
 
 
 async def test_a_withdrawal_leaves_a_node_that_has_joined_and_its_guests(ctx: Context) -> None:
-    """A refused join under the name of a node that is off withdraws too."""
+    """A new node tries to join under the name of a member that is powered off, and is refused.
+
+    The new node then withdraws its join. The withdrawal must not remove the member or its guests.
+    """
     await admitting.add_node(ctx, AddNode(node="n2", new_node_ip="10.0.0.2"))
     certificate = ctx.store.read("nodes/n1/pve-ssl.pem")
     assert certificate is not None
@@ -195,7 +204,11 @@ async def test_a_newer_configuration_is_written_to_the_node(ctx: Context) -> Non
 async def test_corosync_reloads_only_when_the_change_is_acknowledged(
     ctx: Context, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """An early reload may remove the quorum that the answer needs. The joining node would have to retry."""
+    """Corosync must not reload before the write of corosync.conf is acknowledged.
+
+    The reload can cost the cluster its quorum. The write would then get no acknowledgement, and the joining
+    node would have to retry.
+    """
     store, reloaded, loop = ctx.store, asyncio.Event(), asyncio.get_running_loop()
     looked, asked, on_every_disk = asyncio.Event(), asyncio.Event(), asyncio.Event()
 

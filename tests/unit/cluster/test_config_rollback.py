@@ -1,4 +1,8 @@
-"""Tests that a configuration is kept if it has quorum, and rolled back if only the old votes have quorum."""
+"""Tests the trial of a new corosync.conf.
+
+The new version is kept if the cluster has quorum with it. It is rolled back if the cluster would have quorum
+only with the old version's votes.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ def cluster(*votes: int) -> Configuration:
 
 
 TRIAL = Trial(6, cluster(2, 1).text)
-"""n1 had two votes of three; with version 6 both have one."""
+"""The trial of version 6, in which n1 and n2 have one vote each. Before it, n1 had two votes."""
 ALONE, BOTH = frozenset({1}), frozenset({1, 2})
 
 

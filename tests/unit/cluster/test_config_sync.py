@@ -269,7 +269,11 @@ async def test_a_node_that_was_off_takes_a_peers_newer_version(
 async def test_corosync_that_was_thrown_out_is_started_when_the_store_brought_the_version(
     store: MemoryStore, cluster: Cluster, corosync: Corosync, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Corosync met the others with version 5. The store got the new version before any peer was asked."""
+    """Corosync has exited because it met the other nodes while it ran the outdated version 5.
+
+    The new version has already arrived through the store, so no peer has a newer one. Corosync must be
+    restarted all the same.
+    """
     started: list[int] = []
 
     async def restart() -> None:
@@ -289,7 +293,10 @@ async def test_corosync_that_was_thrown_out_is_started_when_the_store_brought_th
 async def test_corosync_stays_off_while_this_node_leaves(
     store: MemoryStore, cluster: Cluster, corosync: Corosync, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its last version may still be on trial. Restarting Corosync would leave a cluster of one behind."""
+    """A node that leaves the cluster may still have its last corosync.conf on trial.
+
+    This must not cause a restart of Corosync, which would keep running as a cluster of one node.
+    """
     started: list[int] = []
 
     async def restart() -> None:
@@ -386,7 +393,7 @@ ANEW = Configuration.read(OLD.text.replace("10.0.0.1\n", "10.0.0.11\n")).with_ve
 
 @pytest.fixture
 def stopped(cluster: Cluster, corosync: Corosync, monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """Records the actions on Corosync's unit."""
+    """Returns a list that records each pause and restart of Corosync's systemd unit."""
     done: list[str] = []
 
     async def pause(self: Host) -> None:
@@ -444,7 +451,7 @@ async def test_a_corosync_that_meets_nobody_is_started_with_the_version_that_the
     stopped: list[str],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """The others expect this node at another address, and the node has missed that change."""
+    """This node has missed a change of its own address, so the other nodes expect it at the new address."""
     follower = CorosyncConfiguration.of(cluster, Others({"n2": ANEW.text}))
     store.set_membership(Membership("home", (N1,), quorate=False, version=2, reason="no quorum"))
     corosync.quorate = False
@@ -511,7 +518,11 @@ async def test_an_edit_without_a_higher_version_is_stored_under_the_next_one(
 async def test_a_rollback_restores_the_running_version_and_not_the_file_on_disk(
     store: MemoryStore, cluster: Cluster, corosync: Corosync, steps: int
 ) -> None:
-    """A command changed the old configuration before the store had adopted the new addresses."""
+    """An administrator has changed the addresses by hand and restarted Corosync.
+
+    Before the store adopts the new addresses, a command edits the store's old corosync.conf. The rollback of
+    this edit must keep the addresses that Corosync runs with.
+    """
     by_hand(cluster, corosync, MOVED.text)
     cluster.host.write_configuration(OLD.with_version(99).text)
     late = OLD.with_votes("n1", 1).with_version(OLD.config_version + steps)
@@ -544,7 +555,7 @@ async def test_a_node_that_left_meanwhile_is_not_brought_back(
 async def test_automatic_versions_do_not_repeat_for_ever(
     store: MemoryStore, cluster: Cluster, corosync: Corosync
 ) -> None:
-    """Corosync and the store never agree here: Corosync keeps the former nodes after every reload."""
+    """In this test, Corosync never matches the store, because it keeps its old nodes after every reload."""
     corosync.refuses = True
     follower = CorosyncConfiguration.of(cluster, None)
     text = NEW
@@ -583,7 +594,10 @@ async def test_a_refusal_is_over_with_the_next_version(
 async def test_a_node_with_a_different_file_of_the_same_version_adopts_the_clusters(
     store: MemoryStore, cluster: Cluster, corosync: Corosync
 ) -> None:
-    """The file was edited on this node only, and then the cluster changed it too."""
+    """corosync.conf was edited by hand on this node only.
+
+    The cluster then made a different change, which got the same version number.
+    """
     by_hand(cluster, corosync, OLD.with_votes("n1", 4).bumped().text)
     await store.write("corosync.conf", NEW.text)
     store._published[RUNS_KEY] = {"n2": (Running.of(NEW).mark().encode(), 1e12)}

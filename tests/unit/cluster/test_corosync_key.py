@@ -1,4 +1,7 @@
-"""Tests that during a renewal of Corosync's key each node has the key file that its corosync.conf names."""
+"""Tests the renewal of Corosync's key.
+
+At every step, each node must have the key file that its corosync.conf names.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ class Nodes(Peers):
             host.authkey.parent.mkdir(parents=True)
             host.write_authkey(b"old")
         self.away: dict[str, str] = {}
-        """The step at which a node fails, by node."""
+        """Maps a node's name to the step at which the node does not answer."""
         self.keys = [b"old"]
 
     async def call(

@@ -1,4 +1,4 @@
-"""Tests on a fake host that create and join are completed or undone, whichever step fails."""
+"""Tests on a fake host that creating or joining a cluster is completed or undone, whichever step fails."""
 
 import asyncio
 from pathlib import Path
@@ -23,11 +23,14 @@ KEY = "a2V5"
 
 
 class DaemonEnds(BaseException):
-    """pvedaemon dies here."""
+    """Simulates the death of pvedaemon at the point where it is raised."""
 
 
 class FakeHost(Host):
-    """A host with real files and simulated units. Its store starts by the files in /etc/corosync."""
+    """A host with real files and simulated systemd units.
+
+    Its store starts as a cluster member if /etc/corosync/corosync.conf exists.
+    """
 
     def __init__(self, store: MemoryStore, paths: Paths) -> None:
         super().__init__(store, paths)
@@ -71,7 +74,10 @@ class FakePeer:
         self.listed = False
         self.refuses = False
         self.silent = self.hears_not = False
-        """``silent``: the peer may list the node but does not answer. ``hears_not``: withdrawals fail."""
+        """With ``silent``, the peer adds the joining node, but its answer is lost.
+
+        With ``hears_not``, the node's withdrawal does not reach the peer.
+        """
 
     async def admit(self) -> dict[str, str]:
         if self.silent:

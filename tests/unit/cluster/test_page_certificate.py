@@ -1,4 +1,4 @@
-"""Tests that the page keeps its certificate after a join, until the administrator switches it."""
+"""Tests that the web interface keeps its certificate after a join, until the administrator switches it."""
 
 import datetime
 from pathlib import Path

@@ -1,4 +1,8 @@
-"""Tests the explanation of quorum: its texts, and the smallest sets of nodes that lose or regain quorum."""
+"""Tests the explanation of a cluster's quorum.
+
+It consists of texts, and of the smallest sets of nodes whose failure loses quorum or whose return restores
+it.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +38,10 @@ def shapes(draw: st.DrawFn) -> Shape:
 
 
 def majority(shape: Shape, voters: frozenset[str]) -> bool:
-    """The oracle: a naive second implementation of votequorum(5) and corosync-qdevice(8)."""
+    """Returns whether these voters have quorum.
+
+    This is the tests' oracle: a naive second implementation of votequorum(5) and corosync-qdevice(8).
+    """
     there = [node for node in shape.nodes if node.name in voters]
     if not there:
         return False
@@ -63,7 +70,7 @@ def minimal(found: Iterator[frozenset[str]]) -> set[frozenset[str]]:
 
 
 def spelled(sets: Sets) -> set[frozenset[str]]:
-    """Expands choices into the sets that they stand for."""
+    """Returns every set of voters that the choices describe. "Any 1 of n1, n2" gives {n1} and {n2}."""
     spelt: set[frozenset[str]] = set()
     for together in sets:
         ways: list[frozenset[str]] = [frozenset()]
@@ -76,7 +83,7 @@ def spelled(sets: Sets) -> set[frozenset[str]]:
 
 
 def sides(shape: Shape) -> tuple[frozenset[str], frozenset[str]]:
-    """Returns the present and the absent voters, including the QDevice."""
+    """Returns the online voters and the offline voters. The QDevice counts as a voter."""
     here = set(shape.here) | ({DEVICE} if shape.device_here else set())
     every = {node.name for node in shape.nodes} | ({DEVICE} if shape.device else set())
     return frozenset(here), frozenset(every - here)

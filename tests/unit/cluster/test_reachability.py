@@ -1,4 +1,7 @@
-"""Tests that a silent link is reported before a join, unless the whole node is off."""
+"""Tests that a join is refused if a member does not answer on one of its links.
+
+A member that answers on no link is assumed to be powered off, and is ignored.
+"""
 
 import asyncio
 

@@ -28,17 +28,17 @@ from kvorum.core.errors import KvorumError
 
 
 class DaemonEnds(BaseException):
-    """The process dies here."""
+    """Simulates the death of the process at the point where it is raised."""
 
 
 class World:
-    """Records the things that steps create and undo. ``fail`` names the step that fails."""
+    """Simulates a saga's steps. ``made`` lists the steps in effect, and ``fail`` names the one that fails."""
 
     def __init__(self, fail: str = "", die: str = "") -> None:
         self.made: list[str] = []
         self.fail, self.die = fail, die
         self.hang = self.stuck = ""
-        """The step that hangs, and the step that can't be undone."""
+        """``hang`` names the step that never ends. ``stuck`` names the step that can't be undone."""
         self.reached = asyncio.Event()
 
     async def do(self, name: str) -> None:
@@ -185,7 +185,10 @@ async def _reenter(world: World, journal: Journal) -> None:
 
 
 def test_the_steps_have_the_names_that_journals_of_version_0_1_0_have() -> None:
-    """A later version must finish the changes that 0.1.0 began. New steps may be inserted between these."""
+    """The steps must keep their names, so that a later version can finish a change that 0.1.0 began.
+
+    New steps may be inserted between the listed ones.
+    """
     names = {
         CREATE: (
             "generate corosync authentication key",

@@ -1,4 +1,4 @@
-"""Tests that a save changes only the requested lines, in every file that people also edit."""
+"""Tests that saving a file changes only the requested lines. Covers every file that people edit by hand."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Tests which nodes may write after each possible loss in three layouts of a small cluster.
+"""Tests which nodes may write after each possible failure, in three layouts of a small cluster.
 
-Each row is decided twice, as on a node: by votequorum's votes (``goes_on``), and by the store's rule of
-views, which knows the previous members. Both must agree with the row.
+As on a real node, two rules decide each case. The first is votequorum's count of votes (``goes_on``). The
+second is the store's own rule, which also considers the members of the previous view. Both must give the
+result in ``ROWS``.
 """
 
 from __future__ import annotations
@@ -53,7 +54,10 @@ def test_only_the_expected_partitions_may_write(
 
 
 def test_a_node_that_comes_up_alone_has_quorum_by_the_device_and_may_still_not_write() -> None:
-    """n1 continued alone and died. n2 starts and gets the QDevice's vote, but lacks n1's changes."""
+    """n1 kept writing while n2 was off, and then died.
+
+    n2 starts and gets the QDevice's vote. It must not write, because it lacks n1's changes.
+    """
     (quorate,) = goes_on(TWO_AND_DEVICE, [{"n2"}], [0])
     assert quorate and not _store_says(TWO_AND_DEVICE, frozenset({"n2"}), device=True, direct=False)
 

@@ -1,4 +1,4 @@
-"""Tests that a token lets exactly one node join and withdraw."""
+"""Tests that a join token lets exactly one node join the cluster, or withdraw its failed join."""
 
 from pathlib import Path
 

@@ -43,7 +43,7 @@ STRAY = "100/vm-100-disk-5.raw"
 
 
 class PowerCut(BaseException):
-    """The daemon dies here."""
+    """Simulates a power cut at the point where it is raised."""
 
 
 class Node:
@@ -200,7 +200,7 @@ async def test_an_interrupted_remap_can_be_finished_or_undone(tmp_path: Path, ba
 
 
 async def _cut(node: Node, what: Renumbering, moment: int) -> bool:
-    """Runs the change and cuts the power at step ``moment``. Returns whether it reached that step."""
+    """Renumber the guests, and cut the power at step ``moment``. Returns whether that step was reached."""
     left = moment
 
     class Cut(Storages):

@@ -1,4 +1,7 @@
-"""Tests that an undelivered withdrawal is stored and repeated until it arrives or is obsolete."""
+"""Tests the withdrawal of a failed join, which asks the cluster to remove the joining node again.
+
+An undelivered withdrawal is stored, and is repeated until it arrives or is obsolete.
+"""
 
 import time
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""Tests that no error message loses its fallback for an exception without a text."""
+"""Tests that error messages can fall back to a default text when an exception has no text."""
 
 from __future__ import annotations
 

@@ -17,13 +17,13 @@ from kvorum.core.recovery import Recovery
 
 @dataclass(frozen=True)
 class Membership:
-    """The part of a membership that the loop needs."""
+    """The part of a membership that the recovery loop needs."""
 
     quorate: bool
 
 
 class Kind:
-    """Operations of one kind. Their finisher raises the errors in ``fails``, one per call."""
+    """A fake kind of unfinished operation. Each call of ``finish`` raises the next error in ``fails``."""
 
     def __init__(self, *fails: Exception | None) -> None:
         self.left = asyncio.Event()

@@ -119,7 +119,11 @@ def test_a_link_comes_and_goes_and_the_rest_stays() -> None:
 
 
 def test_a_node_without_its_address_on_link_0_is_refused() -> None:
-    """Corosync 3.1.7 then takes another node's address for its own, and votequorum loses its node list."""
+    """Every node needs an address on link 0.
+
+    Without one, Corosync 3.1.7 mistakes another node's address for its own, and votequorum loses its node
+    list.
+    """
     old = cluster(node(1), node(2)).with_link(1, {"n1": "10.1.0.1", "n2": "10.1.0.2"})
     assert "node n1, n2 has no ring0_addr" in "".join(judge(old, old.without_link(0).bumped().text).errors)
     assert judge(old, old.without_link(1).bumped().text).errors == ()

@@ -1,4 +1,7 @@
-"""Tests that a setting that Corosync can't reload is refused with instructions before it is distributed."""
+"""Tests changes of the settings that Corosync can't reload.
+
+They are refused before the file is distributed, and the error says how to make the change.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ OLD = (
 
 
 def edited(*changes: tuple[str, str]) -> str:
-    """Returns the next version's text with these replacements."""
+    """Returns the text of the next version of ``OLD``, with each ``(old, new)`` replacement applied."""
     text = OLD.bumped().text
     for old, new in changes:
         assert old in text

@@ -35,7 +35,10 @@ def revoted(old: Configuration, votes: tuple[int, ...]) -> Configuration:
 
 
 def forks(old: Configuration, new: Configuration) -> bool:
-    """The oracle: returns whether two disjoint sides can have the old and the new majority."""
+    """Returns whether the change allows a split brain. This is the tests' oracle.
+
+    In a split brain, some voters have a majority under ``old`` while the rest have one under ``new``.
+    """
     voters = [*(node.name for node in old.nodes), *(["device"] if old.device else [])]
 
     def count(configuration: Configuration, side: frozenset[str]) -> int:

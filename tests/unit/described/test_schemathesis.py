@@ -1,7 +1,7 @@
-"""Tests with schemathesis that ``kvorum serve`` answers as its description says.
+"""Tests with schemathesis that ``kvorum serve`` answers as its OpenAPI description says.
 
-It tries each method that needs no VM twice, or for 10 minutes with KVORUM_SOAK. It skips methods that act on
-the test host: Corosync, network, time, passwords, QEMU.
+Each method that needs no VM is tried twice. If KVORUM_SOAK is set, schemathesis runs for up to 10 minutes
+instead. Methods that act on the test host are skipped: Corosync, network, time, passwords, QEMU.
 """
 
 from __future__ import annotations
@@ -27,7 +27,10 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(DEADLINE_S + 60)]
 
 ACTS_ON_THE_HOST = re.compile(r"/cluster/config|/kvorum/|/access/(ticket|password|tfa)|/qemu")
 CHANGES_THE_NODE = re.compile(r"/nodes/\{node\}/(?!storage|tasks)|/access/(domains|openid)")
-"""Includes changes that reach other hosts, because a realm's server can be any host."""
+"""Matches the paths on which only GET is tried, because the other verbs change the test host.
+
+The paths of realms are included, because a realm's server can be any host.
+"""
 REACHES_OTHERS = re.compile(r"/notifications/(endpoints|targets)/|/scan/|url")
 """Methods that connect to a server that the request names."""
 
@@ -37,9 +40,9 @@ NODES = {"node", "nodes", "source", "target_node"}
 
 
 def harmless(document: dict[str, Any], node: str, directory: Path) -> dict[str, Any]:
-    """Returns the description without the methods that act on the host.
+    """Returns the OpenAPI description without the methods that act on the test host or contact other hosts.
 
-    Node parameters are set to the real node, and paths are inside ``directory``.
+    Node parameters are fixed to ``node``, and the paths of storages to ``directory``.
     """
     paths: dict[str, Any] = {}
     for path, item in document["paths"].items():

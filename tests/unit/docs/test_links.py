@@ -30,7 +30,7 @@ def test_a_pages_links_lead_somewhere(page: Path) -> None:
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_the_source_files_that_a_page_names_exist(page: Path) -> None:
-    """A page about one package omits the beginning of the path."""
+    """Only the end of a path must match, because a page about one package omits the leading folders."""
     named = re.findall(r"`([\w./-]+/[\w.-]+\.(?:py|tsx?))`", page.read_text())
     assert [name for name in named if not any(f"/{file}".endswith(f"/{name}") for file in SOURCES)] == []
 

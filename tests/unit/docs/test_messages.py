@@ -17,7 +17,7 @@ _JOINED = re.compile(r"""["']\s*\n\s*f?["']""")
 
 @pytest.fixture(scope="module")
 def printed() -> str:
-    """Returns the source with each string on one line, and ``…`` for each interpolated value."""
+    """Returns Kvorum's source code, with each string on one line and ``…`` for each interpolated value."""
     source = "\n".join(file.read_text() for file in (ROOT / "src/kvorum").rglob("*.py"))
     return re.sub(r"\{[^{}\n]*\}", "…", _JOINED.sub("", source))
 

@@ -68,7 +68,10 @@ async def listening(path: Path, talk: Talk) -> AsyncIterator[AgentChannel]:
 async def answering(
     path: Path, handle: Handler, before: bytes = b"", during: Callable[[], Awaitable[None]] | None = None
 ) -> AsyncIterator[AgentChannel]:
-    """Runs a fake agent that first sends the stale bytes ``before``, and awaits ``during`` per answer."""
+    """Run a fake guest agent that answers with ``handle``, and yield a channel to it.
+
+    The agent first sends the stale bytes ``before``. It awaits ``during`` before each answer.
+    """
 
     async def talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(before)
@@ -126,7 +129,7 @@ async def test_an_agent_that_is_late_is_given_up_and_the_next_command_works(tmp_
 
 @pytest.mark.parametrize("command", ["shutdown", "suspend-ram", "suspend-disk", "suspend-hybrid"])
 async def test_a_refusal_to_shut_down_or_sleep_is_reported(tmp_path: Path, command: str) -> None:
-    """The agent answers these commands only when it refuses them."""
+    """The agent answers a shutdown or suspend command only when it refuses the command."""
 
     def refuse(name: str, arguments: dict[str, Any]) -> Any:
         raise ValueError("child process has failed")
@@ -229,7 +232,7 @@ async def test_nonsense_from_the_guest_gives_an_error_message(tmp_path: Path, an
 
 
 class Files:
-    """A guest with files and programs."""
+    """Answers the guest agent's commands for files and programs."""
 
     def __init__(self) -> None:
         self.files = {"/etc/hostname": b"guest\n" * 400_000}

@@ -1,4 +1,4 @@
-"""Tests creating a guest from an appliance, either on a storage or, for root, at a path."""
+"""Tests creating a guest from an OVF appliance on a storage. Root may also give the appliance's path."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ OVF = f"""<Envelope xmlns:rasd="{RASD}">
 </VirtualHardwareSection></VirtualSystem></Envelope>""".encode()
 DISK = b"boot".ljust(510, b"\0") + b"\x55\xaa" + b"\0" * (2 << 20)
 FACTS: Any = None
-"""Nothing is started here."""
+"""A placeholder for the host's facts, which are not needed because these tests start no guest."""
 
 
 class World:

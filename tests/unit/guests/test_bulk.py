@@ -122,7 +122,7 @@ async def test_a_guest_that_is_elsewhere_is_named(bulk: Bulk) -> None:
 
 
 class Refusing(HighAvailability):
-    """Manages VM 100, and has given up on it."""
+    """A fake HA that refuses every request for VM 100, and manages no other guest."""
 
     def work(self, wanted: Wanted) -> Work | None:
         if wanted.vmid == 100:

@@ -1,4 +1,7 @@
-"""Tests changing the settings of running guests, with real QEMUs. They have no OS that releases devices."""
+"""Tests changing the settings of running guests, with real QEMUs.
+
+The guests have no operating system, so they never confirm the removal of a device.
+"""
 
 from __future__ import annotations
 
@@ -71,7 +74,7 @@ async def test_disks_and_cards_are_plugged_while_the_guest_runs(node: Node) -> N
 
 
 async def test_a_hot_plugged_guest_matches_a_new_command_line(node: Node) -> None:
-    """The devices and their addresses must be the same, or the guest could not migrate."""
+    """Hot-plugged devices must have the same addresses as after a restart, or the guest could not migrate."""
     await node.manager.start(100)
     await change(node, {"scsi1": "local:0.01", "virtio3": "local:0.01", "net2": "e1000=BC:24:11:00:00:02"})
     plugged = await _addresses(node)
@@ -82,7 +85,10 @@ async def test_a_hot_plugged_guest_matches_a_new_command_line(node: Node) -> Non
 
 @pytest.fixture
 def refusing(monkeypatch: pytest.MonkeyPatch) -> Callable[[str, str], None]:
-    """Makes QEMU refuse a command whose arguments contain a name, as it does for a locked volume."""
+    """Returns a function ``refuse(wanted, name)`` that makes QEMU report a locked volume.
+
+    QEMU then refuses the command ``wanted`` whenever its arguments contain ``name``.
+    """
     execute = Monitor.execute
 
     def refuse(wanted: str, name: str) -> None:
@@ -143,7 +149,7 @@ async def test_a_controller_that_the_guest_keeps_serves_the_next_disk(
 
 @pytest.fixture
 def stand_in(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """Replaces the host's USB devices with emulated tablets. The descriptors are real."""
+    """Replace the host's USB devices with emulated tablets. QEMU still gets real file descriptors."""
     (tmp_path / "stick").touch()
     monkeypatch.setattr(usb, "find", lambda key, options, sysfs, devices: tmp_path / "stick")
     monkeypatch.setattr(usb, "device", lambda key: f"usb-tablet,id={key},bus=xhci.0,port={int(key[3:]) + 1}")
@@ -195,7 +201,7 @@ async def test_a_usb_device_is_removed_or_replaced_and_the_last_takes_its_contro
 async def test_a_usb_device_that_qemu_does_not_take_is_pending_and_leaves_nothing(
     node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """QEMU itself rejects the plain file, because it is not a device."""
+    """The test passes a plain file as the USB device, so that QEMU itself rejects it."""
     monkeypatch.setattr("kvorum.guests.qemu.hotplug.unplug", _at_once)
     await node.manager.start(100)
     with pytest.raises(ParameterError) as absent:
@@ -239,7 +245,7 @@ async def test_a_cd_is_changed_while_the_guest_runs(node: Node) -> None:
 async def test_a_guest_that_closes_its_tray_meanwhile_gets_the_cd_all_the_same(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Firmware does this while it looks for a boot device."""
+    """Firmware closes the CD tray while it looks for a boot device, which can happen during a CD change."""
     images = node.storages.get("local").root / "template" / "iso"
     images.mkdir(parents=True)
     (images / "a.iso").write_bytes(bytes(2048))
@@ -260,7 +266,7 @@ async def test_a_guest_that_closes_its_tray_meanwhile_gets_the_cd_all_the_same(
 
 
 async def test_a_cable_is_unplugged_and_stays_so(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    """QEMU can't report a link's state, so the test checks the commands that it receives."""
+    """QEMU can't report a link's state, so the test checks the commands that QEMU receives."""
     asked: list[object] = []
     execute = Monitor.execute
 
@@ -388,7 +394,7 @@ async def test_a_disk_never_shrinks(node: Node) -> None:
 
 
 async def test_an_outdated_recorded_size_is_corrected(node: Node) -> None:
-    """The daemon died after the disk grew."""
+    """The daemon died after it had enlarged the disk, but before it wrote the size to the configuration."""
     await change(node, {"scsi0": "local:0.01"})
     volume = config(node).disks["scsi0"].volume
     await node.storages.of(volume).grow(volume, 16 << 20)

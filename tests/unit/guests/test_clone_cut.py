@@ -1,6 +1,7 @@
-"""Tests that an interrupted clone or conversion to a template is atomic and keeps the original intact.
+"""Tests that cloning a guest and converting it to a template are atomic, wherever they are interrupted.
 
-As in test_snapshots_cut: the node is copied at every write, and every write fails once. The images are real.
+The original's data must stay intact. As in test_snapshots_cut, the node's files are copied at every write to
+simulate a crash, and every write also fails once. The images are real.
 """
 
 from __future__ import annotations
@@ -66,7 +67,10 @@ class World(ImagesWorld):
         return {path for path in self.root.glob("*/images/*/*") if path.is_file()}
 
     def assert_sound(self) -> None:
-        """Checks that each guest has all its disks and data, and that no orphaned image or intent is left."""
+        """Check that each guest has all its disks and data.
+
+        Also check that no orphaned image and no record in the intent log is left.
+        """
         named = set()
         for vmid in self.texts:
             config = self.config(vmid)

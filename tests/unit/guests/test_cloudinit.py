@@ -162,7 +162,10 @@ def test_a_password_is_hashed_with_a_new_salt_and_a_hash_is_kept() -> None:
 
 
 def contents(image: bytes) -> tuple[str, dict[str, str]]:
-    """Returns a drive's label and files as read with Rock Ridge, and checks that Joliet has the same."""
+    """Returns the label and the files of an ISO image.
+
+    Also checks that the image's Rock Ridge and Joliet directories have the same files.
+    """
     iso = pycdlib.PyCdlib()
     iso.open_fp(io.BytesIO(image))
     found: list[dict[str, str]] = []
@@ -193,7 +196,7 @@ def test_data_that_is_too_large_for_the_drive_is_reported() -> None:
         disc("cidata", {"/user-data": "x" * (5 << 20)})
 
 
-# With guests
+# Tests with real guests
 
 
 @pytest.fixture
@@ -318,7 +321,10 @@ JUNK = {
 async def test_the_drive_gets_its_own_name_and_format_whatever_file_exists(
     node: Node, name: str, lies_there: str
 ) -> None:
-    """Configurations from Proxmox VE name a qcow2 image, and a copied one names another guest's image."""
+    """The cloud-init drive can have an unusual name.
+
+    A configuration from Proxmox VE names a qcow2 image. A copied configuration names another guest's image.
+    """
     path = node.storages.get("local").root / "images" / name
     path.parent.mkdir(parents=True)
     junk, elsewhere = JUNK[lies_there], path.parent / "elsewhere"

@@ -1,4 +1,7 @@
-"""Pins QEMU's command line. A change of it changes the guests' hardware, so it must be deliberate."""
+"""Compares QEMU's command line with stored copies (golden files).
+
+A change of the command line changes the guests' hardware, so it must be deliberate.
+"""
 
 from __future__ import annotations
 
@@ -128,7 +131,7 @@ balloon: 0
 
 @pytest.mark.parametrize("name", CONFIGS)
 def test_the_command_line_matches_the_golden_file(name: str) -> None:
-    """``KVORUM_GOLDEN=1 pytest`` regenerates the files."""
+    """To regenerate the golden files, run ``KVORUM_GOLDEN=1 pytest``."""
     text = "\n".join(build(CONFIGS[name])) + "\n"
     path = GOLDEN / f"{name}.txt"
     if os.environ.get("KVORUM_GOLDEN"):
@@ -183,7 +186,7 @@ def test_a_guest_without_variables_has_uefi_all_the_same() -> None:
 
 
 def test_modules_of_memory_are_the_same_for_the_same_amount() -> None:
-    """A migration's target builds them from the amount alone."""
+    """A migration's target must derive the same memory modules (DIMMs) from the memory size alone."""
     sizes = [(d.name, d.mib) for d in dimms(GuestConfig.parse(100, "hotplug: memory\nmemory: 18432\n"))]
     assert sizes[:2] == [("dimm0", 512), ("dimm1", 512)]
     assert sizes[-1] == ("dimm32", 1024)

@@ -22,7 +22,10 @@ from kvorum.store import Rename
 
 pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no qemu-system-x86_64 here")
 ECHO = bytes.fromhex("baf803 b03e ee bafd03 ec a801 74f8 baf803 ec ee ebf1")
-"""A boot sector that writes ``>`` to the serial port 0x3f8 and then echoes its input, polling 0x3fd."""
+"""A boot sector that writes ``>`` to the serial port (0x3f8), and then echoes the port's input.
+
+It polls the line status register (0x3fd) for input.
+"""
 SEEN = "memory: 32\nserial0: socket\nboot: order=net0\n"
 
 
@@ -146,7 +149,10 @@ async def test_a_guest_of_an_earlier_version_is_named(node: Node, monkeypatch: p
 
 
 async def test_many_consoles_are_opened_at_once(node: Node) -> None:
-    """Each descriptor must reach its own command, although QEMU keeps only the last one."""
+    """Each console passes a file descriptor to QEMU, and QEMU keeps only the last one that it received.
+
+    Each console's command must still get its own descriptor.
+    """
     await start(node)
     clients = [Client() for _ in range(12)]
     talks = [shown(node, client) for client in clients]

@@ -1,7 +1,8 @@
-"""Tests two conflicting commands at once: the second waits, or its error names the first.
+"""Tests two conflicting commands on one guest at the same time.
 
-Every method that changes VM 100 is paused at its first write; then every other method is tried. The guest is
-real if it must run; stores, nodes and calls are fakes.
+The second command must either wait, or fail with an error that names the first. Each method that changes VM
+100 is paused at its first write, and every other method is tried meanwhile. A guest that must run has a real
+QEMU. Stores, nodes and calls are fakes.
 """
 
 from __future__ import annotations
@@ -49,7 +50,7 @@ COMMANDS: dict[str, tuple[ModuleType, str, dict[str, object], str]] = {
     "migrate": (migrate, "migrate", {"target": "n2"}, "migrate to n2"),
     "destroy": (configuration, "destroy", {}, "destroy"),
 }
-"""Each command's method, its parameters, and the text that names it when it holds the guest."""
+"""For each command: its module, its function, its parameters, and its name in "VM 100 is busy (…)"."""
 LOCKS = {"snapshot", "snapshot-delete", "rollback", "migrate", "clone"}
 
 

@@ -89,7 +89,10 @@ class Moves:
         return await block_nodes.current_file(self.node.manager.need_running(100).monitor, key)
 
     async def assert_one(self, key: str = "scsi0") -> None:
-        """Checks that QEMU has no job and one block node for the disk, on the configured volume."""
+        """Check that QEMU has no block job, and exactly one block node for the disk.
+
+        The block node must use the volume that the configuration names.
+        """
         monitor = self.node.manager.need_running(100).monitor
         assert await mirror.jobs(monitor) == {}
         present = await block_nodes.present(monitor)
@@ -218,7 +221,10 @@ async def test_a_guest_that_dies_in_the_middle_keeps_its_disk(moves: Moves) -> N
 async def test_after_a_daemon_crash_the_configuration_decides_which_volume_stays(
     moves: Moves, step: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The next daemon switches to the copy if the move was committed, and discards the copy if not."""
+    """If the configuration already names the copy, the restarted daemon switches the guest to the copy.
+
+    Otherwise, it deletes the copy.
+    """
 
     class Died(BaseException):
         pass
@@ -254,7 +260,10 @@ async def test_after_a_daemon_crash_the_configuration_decides_which_volume_stays
 async def test_a_copy_that_qemu_cannot_switch_to_is_not_referenced(
     moves: Moves, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The move was committed, but QEMU does not switch. The configuration reverts to the volume in use."""
+    """The configuration already names the copy, but QEMU fails to switch to it.
+
+    The configuration must return to the volume that QEMU still uses.
+    """
 
     async def breaks(monitor: object, key: str) -> None:
         raise GuestError("the copy the copy failed: No space left on device")

@@ -1,8 +1,10 @@
-"""Tests each command that an operation sends to QEMU with a refusal, a late answer, and QEMU's death.
+"""Tests each command that an operation sends to QEMU, under three faults.
 
-Each operation runs once to record its commands, and then again for each of them, so new commands are covered
-automatically. Whatever happens to a command, the caller gets a ``KvorumError``, the guest keeps running, and
-QEMU soon matches the configuration exactly.
+QEMU refuses the command, answers it late, or dies. The caller may get a ``KvorumError``, but no other
+exception. If QEMU is still alive, the guest must keep running and soon match its configuration exactly.
+
+Each operation runs once to record its commands, and then again for each command. So new commands are covered
+automatically.
 """
 
 from __future__ import annotations

@@ -157,7 +157,7 @@ LEFT_OUT = [
     ("ostype: wxp\nkvm: 1", "hv-"),
     ("ostype: l26\nkvm: 1", "hv-"),
 ]
-"""Lines that remove something from the command line."""
+"""Configuration lines, each with a text that must then be absent from QEMU's command line."""
 
 ELSEWHERE = {
     "arch": "x86_64 is the only one that starts",
@@ -193,7 +193,7 @@ REFUSED = (
     "parallel0",
     "virtiofs0",
 )
-"""Hardware that a start refuses with an error message."""
+"""The options for unsupported hardware. Starting a guest that has one fails with an error message."""
 
 WRONG = {
     "acpi": "maybe", "affinity": "3-1", "agent": "1,type=pci", "allow-ksm": "perhaps", "amd-sev": "=some",
@@ -224,7 +224,10 @@ WRONG = {
 
 
 def families() -> list[str]:
-    """Returns every option once, and of numbered options only the first."""
+    """Returns the names of all options.
+
+    Of a numbered series, only the first is included, such as ``net0``.
+    """
     names = options.names()
     return [name for name in names if re.sub(r"\d+$", "0", name) in (name, name + "0") or
             re.sub(r"\d+$", "0", name) not in names]  # fmt: skip

@@ -1,4 +1,7 @@
-"""Tests that configurations from people and other systems are read, and that edits keep all other bytes."""
+"""Tests that configurations written by hand or by other systems can be read.
+
+An edit must keep all bytes outside the edited settings.
+"""
 
 from __future__ import annotations
 
@@ -57,7 +60,7 @@ HARMLESS = {
     "a line of blanks": b" \t \n",
     "prose": b"remember to update this\n",
 }
-"""Lines that people and other systems write, and with which a guest starts."""
+"""Lines written by hand or by other systems that don't prevent a guest from starting."""
 
 OBSTACLES = {
     "a disk with a wrong option": (b"scsi1: local:450/vm-450-disk-1.raw,cache=fast\n", "scsi1"),
@@ -95,7 +98,10 @@ def with_line(line: bytes) -> bytes:
 
 
 def others(data: bytes, *keys: str) -> list[bytes]:
-    """Returns the main part's lines that belong to none of these settings, and all section lines."""
+    """Returns a configuration's lines without the settings ``keys``.
+
+    Everything from ``[PENDING]`` on is returned unfiltered, as the last element.
+    """
     main, title, rest = data.partition(b"[PENDING]")
     starts = [f"{key}:".encode() for key in keys if key != "description"]
     kept = [

@@ -68,9 +68,9 @@ CALLS: Mapping[str, list[dict[str, object]]] = {
     "POST /kvorum/nodes/{node}/rescan": [{}],
     "POST /kvorum/nodes/{node}/leftovers": [{"orphans": 1}],
 }  # fmt: skip
-"""The parameters of the calls, by method."""
+"""For each method, the parameters with which the tests call it."""
 TOUCH_NO_VOLUMES = frozenset({
-    f"PUT {_VM}/resize",  # only enlarges the volume, which is how its owner requests that
+    f"PUT {_VM}/resize",  # only enlarges a volume; the volume's owner uses this method itself
     f"PUT {_VM}/cloudinit", f"POST {_VM}/monitor", f"PUT {_VM}/sendkey", f"POST {_VM}/spiceproxy",
     f"PUT {_VM}/snapshot/{{snapname}}/config", f"POST {_VM}/termproxy", f"POST {_VM}/vncproxy",
     f"POST /kvorum{_VM}/import-ovf", f"POST /kvorum{_VM}/restore",  # they make a new guest

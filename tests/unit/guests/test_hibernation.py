@@ -1,8 +1,8 @@
 """Tests that an interrupted hibernation or resume leaves the guest hibernated, running, or powered off.
 
-The node is copied at each write and at each command to QEMU. Then either the power fails (QEMU is gone) or
-the daemon dies (QEMU is unchanged). The guest never keeps running beside a saved state that a start would
-load.
+The node's state is copied at each write and at each command to QEMU. Each copy simulates either a power cut
+(QEMU is gone) or the daemon's death (QEMU is unchanged). A guest must never keep running while it has saved
+memory that its next start would load.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ WRITES: tuple[tuple[Any, str], ...] = (
 
 
 class World:
-    """A node with one guest of one disk."""
+    """A node with one guest that has one disk."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
@@ -150,7 +150,7 @@ async def test_a_suspended_guest_is_off_and_a_start_goes_on_from_its_memory(
 
 @dataclass
 class Moment:
-    """A copy of a node, as a daemon's death leaves it."""
+    """A copy of a node's state, as it would be if the daemon died at that moment."""
 
     at: Path
     text: str
@@ -199,7 +199,10 @@ async def test_the_guest_is_consistent_after_a_power_cut_or_crash_at_any_step(
 
 @pytest.mark.parametrize("step", ["suspend", "wake"])
 async def test_a_write_that_takes_effect_after_the_daemon_has_died_decides(tmp_path: Path, step: str) -> None:
-    """The next daemon attaches to the guest before the dead daemon's write takes effect."""
+    """The daemon sends a write to the store and dies.
+
+    The restarted daemon attaches to the guest before this write takes effect.
+    """
     world = await (running if step == "suspend" else asleep)(tmp_path / "world")
     sent: list[tuple[Path, str, Qemu | None]] = []
     late: list[str] = []

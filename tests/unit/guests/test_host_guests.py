@@ -1,4 +1,7 @@
-"""Tests that guests start in order after boot once there is quorum, and always stop before their host."""
+"""Tests that a node starts its guests in order after boot, as soon as it has quorum.
+
+Also tests that the guests always stop before their host does.
+"""
 
 from __future__ import annotations
 
@@ -145,7 +148,10 @@ async def test_guests_wait_for_quorum_and_those_that_moved_are_not_started(
 
 @pytest.fixture
 def delays(monkeypatch: pytest.MonkeyPatch) -> asyncio.Queue[tuple[float, asyncio.Event]]:
-    """The delays of the start at boot. Each lasts until its event is set."""
+    """Returns a queue that receives each startup delay of 100 s or more, together with an event.
+
+    The delay lasts until the test sets the event.
+    """
     begun: asyncio.Queue[tuple[float, asyncio.Event]] = asyncio.Queue()
     real = asyncio.sleep
 

@@ -89,7 +89,11 @@ def test_a_limit_that_is_no_number_is_refused(option: str) -> None:
 
 
 def test_room_for_cpus_and_memory_comes_with_the_next_start() -> None:
-    """Otherwise a migration's target would have that room at once, and refuse the source's memory."""
+    """Enabling hotplug for CPUs or memory must stay pending until the guest's next start.
+
+    If it applied at once, a migration's target would start QEMU with slots that the source lacks, and would
+    refuse the source's memory.
+    """
     config = GuestConfig.parse(100, "hotplug: disk\n")
     assert way(config, "hotplug", "disk,usb") is ApplyMode.FREE
     assert way(config, "hotplug", "disk,memory") is ApplyMode.LATER

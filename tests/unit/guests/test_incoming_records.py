@@ -18,7 +18,7 @@ from kvorum.store import Membership
 
 pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
 FACTS: Any = None
-"""Nothing is started here."""
+"""A placeholder for the host's facts, which are not needed because these tests start no guest."""
 HERE, THERE = "nodes/n2/qemu-server/100.conf", "nodes/n1/qemu-server/100.conf"
 CONFIG = "memory: 32\nname: t\nscsi0: local:100/vm-100-disk-0.qcow2,size=1M\n"
 VERSION_0_1_0 = (

@@ -127,7 +127,10 @@ async def test_a_target_whose_qemu_dies_leaves_the_guest_running_at_the_source(w
 async def test_a_target_that_loses_power_with_a_write_under_way_does_not_hold_the_guest(
     world: World, moment: str
 ) -> None:
-    """A stopped QEMU looks the same to the source: its connections stay open, but nothing answers."""
+    """The test simulates the power cut by sending SIGSTOP to the target's QEMU.
+
+    To the source, both look the same: the connections stay open, but nothing answers.
+    """
     await begin(world, "local")
     guest = world.nodes["n1"].manager.need_running(100)
     migration = world.migration(with_local_disks=True, rate_kib_s=64)
@@ -207,7 +210,7 @@ async def test_a_target_whose_qemu_dies_after_the_commit_does_not_wait_for_it_fo
 
 
 async def test_the_target_cleans_up_when_the_sources_lock_disappears(world: World) -> None:
-    """The source's daemon dies before any memory moves; the next one only unlocks the guest."""
+    """The source's daemon dies before any memory is sent. After its restart, it only unlocks the guest."""
     await begin(world, "local")
     migration, reached, over = world.migration(with_local_disks=True), asyncio.Event(), asyncio.Event()
 
@@ -262,7 +265,10 @@ async def test_the_next_daemon_lets_the_guest_go_on_at_the_source(world: World, 
 async def test_a_stopped_guest_whose_source_daemon_died_is_unlocked_and_the_target_lets_go(
     world: World,
 ) -> None:
-    """The next daemon finds the lock but no QEMU. The target gives up when the lock is removed."""
+    """The source's restarted daemon finds the migration's lock but no QEMU, and removes the lock.
+
+    The target then gives up the migration and deletes its copy of the disk.
+    """
     await create(world, "local", "")
     migration, hanging = world.migration(with_local_disks=True), asyncio.Event()
 

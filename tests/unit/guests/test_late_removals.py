@@ -1,4 +1,7 @@
-"""Tests devices that a guest releases late, with real QEMUs. They have no OS, so a reset releases them."""
+"""Tests removing a device that the guest releases late, with real QEMUs.
+
+The guests have no operating system, so the tests reset a guest to make it release the device.
+"""
 
 from __future__ import annotations
 
@@ -98,7 +101,7 @@ async def guest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
         ("net0", "another"),
         ("virtio0", "gone"),
         ("virtio0", "another"),
-        ("scsi1", "gone"),  # with its controller; only that needs the guest's consent
+        ("scsi1", "gone"),  # its controller is removed too, and the guest must release the controller
     ],
 )
 async def test_a_pending_change_applies_when_the_guest_releases_the_device_late(

@@ -1,4 +1,7 @@
-"""Tests that a node's leftovers are listed with a remedy and removed on request, and that all else stays."""
+"""Tests what interrupted operations and former guests leave on a node, such as orphaned volumes.
+
+These leftovers are listed with a remedy, and are removed on request. Nothing else may be removed.
+"""
 
 from __future__ import annotations
 
@@ -121,7 +124,7 @@ async def test_volumes_of_guests_that_dont_exist_go_only_when_that_is_asked(worl
 
 
 async def test_a_hibernated_guest_is_not_a_leftover(world: World) -> None:
-    """Removing its lock would discard its saved memory."""
+    """Removing a hibernated guest's lock would discard its saved memory."""
     memory = await world.node.storages.get("local").allocate(100, 1 << 20, "raw", "vm-100-state-suspend.raw")
     kept = f"lock: suspended\nvmstate: {memory}\nrunningmachine: pc-i440fx-10.0\nrunningcpu: qemu64\n"
     await world.store.write(CONF, f"{kept}scsi0: same:100/vm-100-disk-0.raw,size=1M\n")

@@ -89,7 +89,7 @@ async def test_memory_is_sent_over_tls_unless_that_is_disabled(world: World, sec
 async def test_memory_and_disks_go_to_the_target_s_address_in_the_network_asked_for(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Loopback has all of 127.0.0.0/8, and the target reports one of these addresses as its own."""
+    """The target reports 127.9.0.7 as its address. This works because loopback has all of 127.0.0.0/8."""
     monkeypatch.setattr(network, "own_addresses", lambda: ["127.0.0.1", "127.9.0.7"])
     execute, told = Monitor.execute, list[str]()
 

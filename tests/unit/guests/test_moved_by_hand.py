@@ -1,4 +1,7 @@
-"""Tests moving a configuration by hand during a migration: no disk is lost, and no incomplete guest runs."""
+"""Tests moving a guest's configuration file by hand during a migration.
+
+No disk may be lost, and an incompletely migrated guest must not run.
+"""
 
 from __future__ import annotations
 

@@ -176,7 +176,7 @@ async def test_the_changes_since_a_point_are_reported(reading: Reading) -> None:
     await reading.write(2, at_mib=2)
     second, found = await take()
     assert found == {(2, 1, 7, 1)} and all(disk.incremental for disk in second.disks.values())
-    # The second copy's reader failed, so the dirty bitmap still reaches back to the first.
+    # The second copy's reader failed, so the dirty bitmap still has all changes since the first copy.
     _, found = await take()
     assert found == {(2, 1, 7, 1)}
     records = await running.records(reading.node.manager.need_running(100).monitor, KEYS)

@@ -87,7 +87,10 @@ ASKED: dict[str, list[dict[str, object]]] = {
 }  # fmt: skip
 COPIES_A_RUNNING_DISK = (f"POST {_VM}/clone", "running")
 MANY = ("startall", "stopall", "suspendall", "migrateall", "/guests/", "bulk", "leftovers", "host")
-"""Tasks for many guests log a warning for each guest that fails."""
+"""Parts of the paths of methods that act on many guests.
+
+These methods are not tested here, because their tasks log a warning for each guest that fails.
+"""
 BEGIN_TASKS = {
     f"{method.verb} {method.path}": method
     for method in packages.methods()

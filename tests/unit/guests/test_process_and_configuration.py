@@ -76,7 +76,7 @@ async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
 
 
 async def make(world: World, process: str, config: str) -> int:
-    """Sets up one combination on node n1. Returns the pid of its QEMU, or 0 if there is none."""
+    """Put the guest's process and configuration on n1 into these states. Returns QEMU's pid, or 0 if none."""
     node = world.nodes["n1"]
     await world.shared.write(HERE, TEXT)
     if process == "half":

@@ -38,7 +38,10 @@ class Rights:
 
 @dataclass
 class Asked:
-    """Runs calls only until they have built their options."""
+    """Calls methods to learn which bandwidth limit they choose.
+
+    Clones, moves and migrations only record their options, and copy nothing.
+    """
 
     world: guests_world.World
     caller: Caller
@@ -176,7 +179,10 @@ IMPORT = "POST /kvorum/nodes/n1/qemu/101/import-disk"
 
 @pytest.fixture
 async def image(tmp_path: Path, asked: Asked) -> str:
-    """Returns an image on the node's disk. The storage ``shared`` gets another one."""
+    """Returns the path of an image to import.
+
+    Also creates a volume on the storage ``shared``, and sets bandwidth limits for restores.
+    """
     config = asked.world.shared.read("storage.cfg")
     assert config is not None
     limited = config.text.replace("bwlimit clone=300", "bwlimit restore=700,clone=300")

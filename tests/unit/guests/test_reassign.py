@@ -23,7 +23,7 @@ pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-im
 
 MIB = 1 << 20
 FACTS: Any = None
-"""Nothing is started here."""
+"""A placeholder for the host's facts, which are not needed because these tests start no guest."""
 
 
 class Two:

@@ -13,7 +13,7 @@ from kvorum.guests.console.rfb import BadClient, ByteStream
 
 
 class Talker:
-    """The other side: sends its messages one by one, and records the bytes that it receives."""
+    """A fake peer that sends its messages one by one, and records the bytes that it receives."""
 
     def __init__(self, *words: bytes, password: str = "") -> None:
         self.words = list(words)
@@ -41,7 +41,7 @@ async def admitted(talker: Talker, password: str = "secret12", demanded: bool = 
 
 
 def test_the_response_is_des_with_mirrored_bits() -> None:
-    """The vector was made by another implementation: OpenSSL's ``enc -des-ecb`` with the mirrored key."""
+    """The expected value comes from OpenSSL's ``enc -des-ecb``, with the bits of each key byte reversed."""
     assert rfb.response(bytes(range(16)), "password").hex() == VECTOR
 
 

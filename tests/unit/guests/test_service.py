@@ -1,4 +1,4 @@
-"""Tests that the guests' service cleans up after earlier daemons at its start, and retries on failure."""
+"""Tests that the guest service cleans up after the previous daemon when it starts, and retries on failure."""
 
 from __future__ import annotations
 

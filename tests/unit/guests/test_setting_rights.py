@@ -54,7 +54,10 @@ NEEDS = {
         "parallel": "/dev/parport0", "virtiofs": "dirid=a",
     },
 }  # fmt: skip
-"""A value for every setting, by required privilege. Numbered settings have no number here."""
+"""Maps each privilege to the settings that need it, with a sample value for each setting.
+
+Numbered settings appear without their number, such as ``scsi`` for ``scsi0``.
+"""
 PRIVILEGES = [privilege for privilege in [DISC, *NEEDS] if privilege != ROOT]
 ELSEWHERE = {("/storage/local", "Datastore.Allocate"), ("/sdn/zones/localnetwork/vmbr0", "SDN.Use")}
 

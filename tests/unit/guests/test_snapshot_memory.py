@@ -1,4 +1,4 @@
-"""Tests saving and loading a guest's memory when QEMU does not report the end in time."""
+"""Tests saving and loading a guest's memory when QEMU does not report completion in time."""
 
 from __future__ import annotations
 

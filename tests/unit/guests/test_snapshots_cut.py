@@ -1,7 +1,7 @@
 """Tests that taking, rolling back and deleting a snapshot are atomic, wherever they are interrupted.
 
-The node is copied at every write to the intent log, the store or an image, and a new daemon starts on the
-copy. Each of these writes also fails once. The images are real.
+To simulate a crash, the node's files are copied at every write to the intent log, the store or an image. A
+new daemon then starts on the copy. Each of these writes also fails once. The images are real.
 """
 
 from __future__ import annotations
@@ -42,7 +42,10 @@ class World(ImagesWorld):
         return self.node.snapshots
 
     async def setup(self) -> None:
-        """Creates snapshot one, and snapshot two with memory. The disks hold 1, then 2, then 3."""
+        """Create VM 100 with the snapshots ``one`` and ``two``. Snapshot ``two`` includes memory.
+
+        The disks hold the byte 1 in snapshot ``one``, 2 in snapshot ``two``, and 3 in the current state.
+        """
         await self.configure({})
         local = self.node.storages.get("local")
         for _ in DISKS:
@@ -75,12 +78,15 @@ class World(ImagesWorld):
         return self.texts[100]
 
     async def inside(self) -> set[frozenset[str]]:
-        """Returns the snapshot names inside the images: several sets if the images differ."""
+        """Returns each image's set of snapshot names. The result has one element if all images agree."""
         local = self.node.storages.get("local")
         return {await local.snapshots(VolumeId("local", f"100/{name}")) for name in DISKS}
 
     async def assert_sound(self) -> None:
-        """Checks that guest and snapshots are intact, and that no orphaned volume or intent is left."""
+        """Check that the guest and its snapshots are intact.
+
+        Also check that no orphaned volume and no record in the intent log is left.
+        """
         config = self.config()
         assert config.lock is None
         assert all(each.step is None for each in tree.snapshots(config).values())
@@ -166,7 +172,10 @@ async def test_whenever_the_daemon_dies_the_next_one_leaves_the_guest_whole(
 async def test_whatever_fails_the_guest_is_whole_once_it_can_be(
     prepared: World, tmp_path: Path, step: str, error: BaseException
 ) -> None:
-    """Each write fails once, before or after it takes effect. Recovery then finishes the recorded step."""
+    """Each write fails once, either before or after it takes effect.
+
+    A restarted daemon then finishes or undoes the interrupted operation.
+    """
     failing, ended = 0, False
     while not ended:
         world = await copy_of(prepared, tmp_path / f"{failing}")

@@ -179,7 +179,7 @@ async def steps(tmp_path: Path, with_memory: bool) -> int:
 async def test_whatever_qemu_refuses_the_guest_goes_on_and_nothing_stays(
     tmp_path: Path, with_memory: bool, error: Exception | None
 ) -> None:
-    """With the error ``None``, the user cancels the task at that step."""
+    """Each command to QEMU fails in turn. If ``error`` is ``None``, the task is cancelled there instead."""
     for step in range(await steps(tmp_path, with_memory)):
         world, count = World(tmp_path / f"{step}"), 0
         await world.setup()

@@ -56,7 +56,7 @@ async def test_a_client_has_its_channels_by_one_password_and_qemu_listens_nowher
     talks.append(shown(node, display, session))
     assert await display.link(session.password, DISPLAY, number) == spice_link.OK
     assert len(session.channels) == 2
-    shown_first = await display.picture()  # first, since QEMU may block until a display's client has spoken
+    shown_first = await display.picture()  # QEMU may block until the display's client has sent data
     channels = (await node.manager.need_running(100).monitor.execute("query-spice"))["channels"]
     assert {one["channel-type"] for one in channels} == {MAIN, DISPLAY}
     assert shown_first.width >= 640 and shown_first.height >= 400 and shown_first.colours > 1
@@ -91,7 +91,10 @@ async def test_other_protocols_than_spice_are_detected(node: Node, said: bytes) 
 
 @pytest.mark.parametrize(("caps", "header"), [(USUAL, "<HI"), (AUTH_SELECTION, "<8xHI4x")])
 async def test_each_qemu_message_is_one_websocket_message(node: Node, caps: int, header: str) -> None:
-    """Each becomes a TLS record, and spice-gtk misses the second message in a record."""
+    """Each websocket message becomes one TLS record.
+
+    If a record held two SPICE messages, spice-gtk would miss the second.
+    """
     await start(node)
     session, client = SpiceSession(100, ANNA), Client()
     talk = shown(node, client, session)

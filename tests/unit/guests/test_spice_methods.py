@@ -1,4 +1,7 @@
-"""Tests SPICE's methods: the viewer file, and the channels, each of which checks the privilege again."""
+"""Tests the API methods that create a SPICE viewer file and open SPICE channels.
+
+The user's privilege is checked again for each channel.
+"""
 
 from __future__ import annotations
 

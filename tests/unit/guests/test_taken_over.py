@@ -1,4 +1,7 @@
-"""Tests that a guest from Proxmox VE runs unchanged, or that the error names the command that fixes it."""
+"""Tests that a guest from Proxmox VE runs unchanged.
+
+If it can't, the error must name a command that helps.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Tests that a node's guest records fit into a published value, whatever their number and content."""
+"""Tests that a node can publish the records of its guests, whatever their number and content.
+
+The store limits the size of a published value.
+"""
 
 from __future__ import annotations
 

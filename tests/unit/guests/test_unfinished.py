@@ -1,7 +1,7 @@
 """Tests that a change of a guest is atomic and leaves nothing behind, wherever it is interrupted.
 
-The node is copied at every write to the intent log, the store or an image, and a new daemon starts on the
-copy.
+To simulate a crash, the node's files are copied at every write to the intent log, the store or an image. A
+new daemon then starts on the copy.
 """
 
 from __future__ import annotations
@@ -31,7 +31,11 @@ pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-im
 
 
 async def broken_off(world: World, at: Path, text: str, config: str | None) -> World:
-    """Returns the world that the next daemon finds after a crash at the moment that was copied to ``at``."""
+    """Returns the world that a restarted daemon finds after a crash.
+
+    ``at`` is a copy of the node's files at the moment of the crash. ``text`` is the content of storage.cfg,
+    and ``config`` is the guest's configuration.
+    """
     later = World(at)
     await later.store.write("storage.cfg", text.replace(str(world.root), str(at)))
     if config is not None:
@@ -53,7 +57,7 @@ CHANGES: dict[str, tuple[Any, dict[str, object]]] = {
 
 
 async def begun(tmp_path: Path, change: str) -> tuple[World, Any, dict[str, object]]:
-    """Returns a world in which the change can be made."""
+    """Returns a world that is prepared for ``change``, with the method and the parameters to call."""
     world = World(tmp_path / "world")
     await world.setup()
     source = tmp_path / "source.raw"

@@ -1,4 +1,7 @@
-"""Tests the file for a remote viewer: its keys, and a subject in the form that SPICE clients compare."""
+"""Tests the connection file for a SPICE viewer.
+
+The file must give the certificate's subject in the form that SPICE clients compare.
+"""
 
 from __future__ import annotations
 

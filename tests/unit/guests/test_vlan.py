@@ -130,7 +130,10 @@ def test_a_card_of_several_queues_has_as_many_descriptors_also_when_it_is_plugge
 
 
 class Kernel:
-    """Records requests, with VLANs in pyroute2's format. Fails the request ``refuses`` with ``code``."""
+    """A fake kernel that records netlink requests, with VLANs in pyroute2's format.
+
+    A request that contains ``refuses`` fails with the error number ``code``.
+    """
 
     def __init__(self, *links: str, refuses: str = "", code: int = 95) -> None:
         self.links = {name: index for index, name in enumerate(links, 1)}

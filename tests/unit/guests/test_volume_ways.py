@@ -1,6 +1,7 @@
-"""Tests the permissions for every kind and owner of a volume, on every way into a guest.
+"""Tests the permissions that are needed to use a volume in a guest, for every kind and owner of volume.
 
-The ways are: create, set, import, clone, move to another storage, reassign to another guest, and restore.
+The operations ("ways") are: create, set, import, clone, move to another storage, reassign to another guest,
+and restore.
 """
 
 from __future__ import annotations
@@ -38,11 +39,14 @@ class Kind(NamedTuple):
 
     volume: str
     attach: str
-    """To attach it as a disk: ``FREE``, ``NEVER``, ``ROOT``, or the VM on which a right is needed."""
+    """Who may attach the volume as a disk.
+
+    The value is ``FREE``, ``NEVER``, ``ROOT``, or the id of the VM on which the user needs a privilege.
+    """
     copy: str
-    """To copy its data."""
+    """Who may copy the volume's data. The values are the same as for ``attach``."""
     disc: str
-    """To attach it as a CD."""
+    """Who may attach the volume as a CD. The values are the same as for ``attach``."""
 
 
 KINDS = {
@@ -78,7 +82,7 @@ async def tenants(tmp_path: Path) -> Tenants:
 
 
 async def go(tenants: Tenants, way: str, volume: str, rights: set[tuple[str, str]]) -> None:
-    """Uses a volume in one of the ways. Raises ``KvorumError`` if that is not allowed."""
+    """Use the volume in the operation ``way``. Raises ``KvorumError`` if ``rights`` don't allow it."""
     if way in ("set", "set later", "set as CD"):
         name = f"{'POST' if way == 'set later' else 'PUT'} {_VM}/config"
         key, more = ("ide2", ",media=cdrom") if way == "set as CD" else ("scsi1", "")
@@ -126,7 +130,7 @@ WAYS = {
     "restore": ("disc", ATTACH),
     "clone": ("attach", COPY),
 }
-"""How each way uses the volume, and the right that it needs on the volume's VM."""
+"""For each operation: the field of ``Kind`` that applies, and the privilege needed on the volume's VM."""
 
 
 @pytest.mark.parametrize("way", WAYS)

@@ -31,7 +31,10 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
 
 
 async def write(world: World, waits: str, *, runs: bool) -> VolumeId:
-    """Creates VM 100 with a disk and returns its volume, which replaces ``DISK`` in the pending text."""
+    """Create VM 100 with one disk and the pending changes ``waits``. Returns the disk's volume.
+
+    The word ``DISK`` in ``waits`` is replaced with this volume.
+    """
     node = world.nodes["n1"]
     volume = await node.storages.get("local").allocate(100, 8 * MIB, "qcow2")
     text = f"{MAIN}scsi0: {volume},size=8M\n"

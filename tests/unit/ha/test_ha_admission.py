@@ -1,4 +1,7 @@
-"""Tests the check whether the other nodes have enough capacity if one fails. It uses the real placement."""
+"""Tests HA's check that the remaining nodes have enough capacity if one node fails.
+
+The check uses the real placement code.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ GIB = 1 << 30
 def cluster(
     guests: dict[str, tuple[str, float]], *rules: Rule, memory: float = 16, nodes: int = 3
 ) -> tuple[ManagerStatus, Facts]:
-    """Return a cluster with running guests: the node and the GiB of each."""
+    """Returns a cluster with running guests. ``guests`` gives each guest's node and its memory in GiB."""
     names = [f"n{number}" for number in range(1, nodes + 1)]
     resources = {
         sid: Resource(sid, node=node, size=Usage(1, size * GIB)) for sid, (node, size) in guests.items()

@@ -52,7 +52,7 @@ class FakeGuests:
         self.fails = False
         self.held = False
         self.refusals = 0
-        """How often HA has found a guest held."""
+        """How often HA has found a guest busy with another operation."""
         self.replicated: list[int] = []
         self._callbacks: list[Callable[[], None]] = []
 
@@ -90,7 +90,7 @@ class FakeGuests:
 
 
 class Device:
-    """A watchdog socket like the lab's."""
+    """A fake watchdog device on a unix socket, as in the test lab. It records the lines that it receives."""
 
     def __init__(self, path: Path) -> None:
         self.path, self.said = path, list[str]()

@@ -53,7 +53,7 @@ async def strip(tmp_path: Path, monkeypatch: Patch) -> AsyncIterator[Strip]:
 
 
 async def configured(tmp_path: Path, *devices: tuple[str, str, int]) -> MemoryStore:
-    """Returns a store with fence devices for node n3, given as id, plug and level."""
+    """Returns a store with fence devices for node n3. Each device is given as ``(id, plug, level)``."""
     store = MemoryStore("n1")
     strip = f"\tnode n3\n\tagent fence_lab\n\toptions ip={tmp_path}/power"
     text = "".join(f"device: {id}\n{strip},plug={plug}\n\tlevel {level}\n" for id, plug, level in devices)

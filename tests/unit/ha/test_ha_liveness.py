@@ -26,7 +26,7 @@ def start(name: str, now: float = 0.0, records: dict[str, int] | None = None) ->
 
 
 def exchange(nodes: list[Liveness], now: float) -> None:
-    """Let all nodes send a heartbeat twice, so that echoes come back."""
+    """Let all nodes exchange heartbeats twice, so that the second round acknowledges the first."""
     for _ in range(2):
         for beat in [node.beat(now, idle=False) for node in nodes]:
             for node in nodes:
@@ -43,7 +43,7 @@ def test_a_lease_needs_a_majority_and_runs_from_the_heartbeat_on() -> None:
 
 
 def certain(node: Liveness, other: str, now: float) -> float:
-    """Return the seconds until a node can be sure that another one has been reset."""
+    """Returns the seconds until ``node`` can be sure that the node ``other`` has been reset."""
     found = node.beat(now, idle=True).reports[other].certain
     assert found is not None
     return found
@@ -57,7 +57,7 @@ def test_a_node_with_a_short_lease_is_waited_for_less_once_its_usual_lease_has_e
         for _ in range(2):
             two.hear(one.beat(now, idle=False, timing=FAST), now)
             one.hear(two.beat(now, idle=True), now)
-        # At first the usual lease of the earlier heartbeat still runs.
+        # In the first round, the normal lease from the earlier heartbeat has not expired yet.
         assert certain(two, "n1", now) == pytest.approx(max(1.0 + TIMING.fenced - now, FAST.fenced))
     assert (one.lease.until, one.lease.watchdog) == (9.0 + FAST.lease, FAST.watchdog)
 
@@ -192,7 +192,10 @@ def test_a_quorum_device_that_answers_too_late_is_refused() -> None:
 
 
 def lost_node(seconds: float) -> tuple[Shown, list[Liveness]]:
-    """Return two members that last heard n3 ``seconds`` before time 100."""
+    """Returns the state of a cluster in which n3 runs a guest, and the ``Liveness`` of n1 and n2.
+
+    n3 sent its last heartbeat at the time ``100 - seconds``.
+    """
     nodes = [start(name) for name in ("n1", "n2", "n3")]
     exchange(nodes, 100.0 - seconds)
     shown = Shown(
@@ -238,7 +241,7 @@ def test_only_a_boot_that_had_no_lease_proves_that_a_lost_node_restarted() -> No
     one, two, three = start("n1"), start("n2"), start("n3")
     exchange([one, two, three], 1.0)
     rebooted = Liveness("n3", Incarnation(2, 1), [Ballot(1, VOTES)], TIMING, {}, 0.0)
-    exchange([two, rebooted], 2.0)  # n1 has not heard of it
+    exchange([two, rebooted], 2.0)  # n1 does not learn of the reboot
     for node in (one, two):
         node.show({"n3": 7})
     exchange([one, two], 6.0)

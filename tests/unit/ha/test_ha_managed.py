@@ -1,4 +1,4 @@
-"""Tests that starts, stops and migrations of a managed guest become requests to HA while its daemons run."""
+"""Tests that starting, stopping or migrating an HA guest becomes a request to HA if the HA daemons run."""
 
 from __future__ import annotations
 

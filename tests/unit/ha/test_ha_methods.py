@@ -96,7 +96,7 @@ async def api(tmp_path: Path) -> Api:
 
 
 async def daemons(store: MemoryStore) -> None:
-    """Let HA daemons report from n1."""
+    """Publish the reports of n1's HA manager and LRM, as if both were running."""
     await store.publish(CRM, encode(CrmReport(1_700_000_000)))
     await store.publish(LRM, encode(LrmReport("active", Mode.ACTIVE, 1_700_000_000)))
 

@@ -1,4 +1,7 @@
-"""Tests the forecast, with reasons, for the managed and unmanaged guests of a node that fails."""
+"""Tests the forecast of what happens to each guest if its node fails, and the reasons that it gives.
+
+The forecast covers guests with and without HA.
+"""
 
 from __future__ import annotations
 

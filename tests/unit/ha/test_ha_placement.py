@@ -18,7 +18,7 @@ def board(
     sizes: Mapping[str, float] | None = None,
     scheduler: Scheduler | None = None,
 ) -> Board:
-    """Return three nodes of 16 GiB with resources of 4 GiB."""
+    """Returns a board of three nodes with 16 GiB each. A resource has 4 GiB unless ``sizes`` lists it."""
     nodes = [Node(name, capacity=Usage(8, 16 * GIB)) for name in ("n1", "n2", "n3")]
     size = dict.fromkeys((*where, "new"), 4.0) | dict(sizes or {})
     resources = {sid: Resource(sid, size=Usage(2, each * GIB)) for sid, each in size.items()}

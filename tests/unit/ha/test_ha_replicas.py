@@ -1,4 +1,4 @@
-"""Tests that guests with local disks run only on nodes with their disks or with complete replicas."""
+"""Tests that HA runs a guest with local disks only on a node that has the disks or a complete replica."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ NODES = ("n1", "n2", "n3")
 
 
 def lost(copies: Mapping[str, float] | None, constraints: Constraints | None = None) -> Decisions:
-    """Return the decisions once the guest's node n1 is fenced."""
+    """Returns the manager's decisions after the guest's node n1 was fenced."""
     status = ManagerStatus({"vm:1": Status(State.FENCE, "n1", seen=True)}, {"n1": NodeState.FENCE})
     nodes = {"n1": Node("n1", member=False, silent=True, fenced=True), "n2": Node("n2"), "n3": Node("n3")}
     resource = Resource("vm:1", node="n1", copies=copies)
@@ -99,7 +99,10 @@ def test_a_rule_is_stronger_than_a_newer_restore_point() -> None:
 
 
 def running(copies: Mapping[str, float] | None, *, node: str, preferred: str) -> Status:
-    """Return the record of a guest that runs on a node, after a round with a rule that prefers another."""
+    """Returns a guest's status after one round of the manager.
+
+    The guest runs on ``node``, and a rule prefers the node ``preferred``.
+    """
     rule = NodeAffinity("r", frozenset({"vm:1"}), {preferred: 0})
     there = Status(State.STARTED, node, "1", seen=True, running=True)
     before = ManagerStatus({"vm:1": there}, number=1)

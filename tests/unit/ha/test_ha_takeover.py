@@ -26,7 +26,7 @@ FROM, TO = "nodes/n1/qemu-server/100.conf", "nodes/n2/qemu-server/100.conf"
 
 
 async def taken_over(lock: str) -> list[Operation]:
-    """Return the store operations for a locked guest whose node is fenced."""
+    """Returns the store operations that take over a locked guest from a fenced node."""
     store = MemoryStore("n2")
     await store.write(FROM, f"memory: 64\n{f'lock: {lock}' if lock else ''}\n")
     record = ManagerStatus({"vm:100": Status(State.FENCE, "n1", seen=True)}, {"n1": NodeState.FENCE})

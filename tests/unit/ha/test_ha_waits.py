@@ -17,7 +17,7 @@ ONLY_N1 = compile_rules([NodeAffinity("only", frozenset({"vm:1"}), {"n1": 0}, st
 
 
 def decided(status: Status, n1: Node, state: NodeState = NodeState.ONLINE) -> Decisions:
-    """Decide on a guest of node n1 that no other node may run."""
+    """Returns the manager's decisions for a guest that may run only on node n1."""
     record = ManagerStatus({"vm:1": status}, {"n1": state, "n2": NodeState.ONLINE})
     facts = Facts({"n1": n1, "n2": Node("n2")}, {"vm:1": Resource("vm:1", node="n1")}, ONLY_N1, now=NOW)
     return decide(record, facts)

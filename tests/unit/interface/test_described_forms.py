@@ -1,4 +1,4 @@
-"""Tests that the API accepts every text that matches its description."""
+"""Tests that the API accepts the text parameters that its OpenAPI description allows."""
 
 from __future__ import annotations
 
@@ -17,12 +17,18 @@ from kvorum.server import packages
 
 ASCII = st.characters(min_codepoint=32, max_codepoint=126)
 MOST = 0.5
-"""The share of texts that may fail, because a pattern can't express that a range ends after its start."""
+"""The fraction of generated texts that the API may refuse.
+
+Some refusals are unavoidable, because a pattern can't express that a range must end after its start.
+"""
 WITHOUT_FORM = {
     "body", "header", "match-calendar", "match-field", "match-severity", "next-id", "secret", "since",
     "until",
 }  # fmt: skip
-"""Texts with a format that no short pattern describes, and dates, whose pattern clients know."""
+"""The parameters that are not tested.
+
+Some have a format that no short pattern can describe. The others are dates, whose format clients know.
+"""
 TYPICAL = ("a1", "Some text", "100", "x-y_z.w")
 """The values to try for a text without a described pattern."""
 

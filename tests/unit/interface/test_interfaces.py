@@ -46,7 +46,10 @@ def present() -> Interfaces:
 
 
 def parameters(method: dict[str, Any]) -> dict[str, dict[str, object]]:
-    """Returns a method's path, query and body parameters: whether required, and the allowed values."""
+    """Returns a method's path, query and body parameters.
+
+    Each entry says whether the parameter is required, and which values it allows.
+    """
     found = {
         one["name"]: {"required": one.get("required", False), "values": one.get("schema", {}).get("enum")}
         for one in method.get("parameters", [])
@@ -69,7 +72,10 @@ def schema_of(part: dict[str, Any]) -> dict[str, Any]:
 
 
 def fields(schema: dict[str, Any], prefix: str = "", depth: int = 0) -> dict[str, str]:
-    """Returns a schema's fields and types. ``a.b`` is a nested field, ``[].a`` a field of a list's rows."""
+    """Returns the type of each field in a schema.
+
+    A nested field is named like ``a.b``, and a field of a list's items like ``[].a``.
+    """
     found: dict[str, str] = {}
     for name, part in (schema.get("properties") or {}).items():
         found[prefix + name] = part.get("type") or "any"
@@ -116,7 +122,7 @@ def lacking_in_method(old: dict[str, Any], new: dict[str, Any]) -> Iterator[str]
 
 
 def read(path: Path) -> Interfaces:
-    """Reads a release's list."""
+    """Returns the interfaces of a release, from its file ``released-VERSION.json.xz``."""
     listed: Interfaces = json.loads(lzma.decompress(path.read_bytes()))
     return listed
 

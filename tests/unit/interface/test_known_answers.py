@@ -1,4 +1,4 @@
-"""Tests that every GET answers with the types of the known API's schema, with booleans as 1 or 0."""
+"""Tests that every GET answers with the types in the Proxmox VE API's schema. Booleans must be 1 or 0."""
 
 from __future__ import annotations
 

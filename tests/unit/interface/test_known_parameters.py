@@ -1,4 +1,4 @@
-"""Tests that every documented parameter of the known API exists."""
+"""Tests that every documented parameter of the Proxmox VE API exists."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def name(method: Method) -> str:
 
 
 def refusals(method: Method) -> Iterator[tuple[str, str, str]]:
-    """Yields each documented parameter with a value that is refused, and the error message."""
+    """Yields ``(parameter, value, error message)`` for each documented value that the method refuses."""
     decoder = Decoder(method.parameters)
     path = {part: PATH.get(part, "x") for part in re.findall(r"\{(\w+)\}", method.path)}
     for parameter, facts in known_methods()[method.verb, method.path]["parameters"].items():
@@ -65,11 +65,14 @@ PLAIN = {
     "numa0": "cpus=0,memory=64,hostnodes=0",
     "usb0": "host=1-1",
 }
-"""The base value to which a setting's parts are added. For drives, this is a volume."""
+"""A base value for each setting, to which the tests append one sub-option at a time.
+
+Drives are not listed. Their base value is a volume.
+"""
 
 
 def settings() -> Iterator[tuple[str, str]]:
-    """Yields each documented guest setting with each of its values and of its parts' values."""
+    """Yields ``(setting, value)`` for each documented value of a guest setting or of its sub-options."""
     for parameter, facts in known_methods()["PUT", "/nodes/{node}/qemu/{vmid}/config"]["parameters"].items():
         key, parts = parameter.replace("[n]", "0"), facts.get("format")
         with contextlib.suppress(ValueError):

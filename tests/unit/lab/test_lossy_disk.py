@@ -1,4 +1,7 @@
-"""Tests the lossy disk. A power cut is simulated by reloading it from its backing directory."""
+"""Tests the lab's lossy disk, which loses unsynced writes at a power cut.
+
+The tests simulate a power cut by reloading the disk from its backing directory.
+"""
 
 import errno
 import stat

@@ -1,4 +1,7 @@
-"""Tests the fault walk's plan: it is bounded, has only possible steps, and heals everything at the end."""
+"""Tests the plan of a fault walk, which is a random sequence of faults for a lab cluster.
+
+The plan must be bounded, contain only possible steps, and repair every fault at the end.
+"""
 
 import threading
 from collections import Counter
@@ -125,7 +128,7 @@ def test_a_step_reads_as_a_sentence_of_the_schedule():
 
 
 class Boots:
-    """A lab whose n1 boots until n2 is frozen, and whose n3 can't be cut."""
+    """A fake lab in which booting a node blocks until another node is frozen, and every power cut fails."""
 
     def __init__(self):
         self.frozen = threading.Event()

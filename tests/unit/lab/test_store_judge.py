@@ -1,4 +1,7 @@
-"""Tests that the fault walk's checker finds each violated guarantee, and accepts correct histories."""
+"""Tests the checker for the store's history after a random sequence of faults (a fault walk).
+
+The checker must find each violated guarantee, and accept correct histories.
+"""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ SECTORS = 16
 
 
 def written(numbers: list[int], boot: int = 1) -> bytes:
-    """Returns a ring of 16 sectors after these numbers were written to it in order."""
+    """Returns the content of a ring buffer of 16 sectors after these numbers were written to it in order."""
     content = bytearray(SECTORS * ring.SECTOR_BYTES)
     for number in numbers:
         at = number % SECTORS * ring.SECTOR_BYTES

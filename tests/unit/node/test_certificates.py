@@ -1,4 +1,4 @@
-"""Tests listing certificates, and that a custom certificate for the page needs its key."""
+"""Tests listing certificates, and that a custom certificate for the web interface needs its key."""
 
 from __future__ import annotations
 

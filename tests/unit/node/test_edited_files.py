@@ -1,4 +1,7 @@
-"""Tests that an invalid entry in a cluster file is reported when it is written, and disables only itself."""
+"""Tests that an invalid entry in a cluster file is reported when the file is written.
+
+The file's other entries must keep working.
+"""
 
 from __future__ import annotations
 

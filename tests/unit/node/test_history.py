@@ -29,7 +29,7 @@ def databases(tmp_path: Path) -> Databases:
 
 
 def minutes(count: int) -> list[int]:
-    """The last minutes, as Unix times, oldest first."""
+    """Returns the Unix times of the current minute and the ``count`` minutes before it, oldest first."""
     now = int(time.time()) // 60 * 60
     return [now - 60 * back for back in range(count, -1, -1)]
 

@@ -1,6 +1,6 @@
-"""Tests that our methods match the known API in parameters, permissions, executing node and answers.
+"""Tests that our methods match the Proxmox VE API in parameters, permissions, executing node and answers.
 
-known_methods.json holds the facts of the API's schema about them (names, types, permissions; no prose).
+known_methods.json holds the names, types and permissions from that API's schema, but none of its prose.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ KNOWN = {
 ROOMS = ("kvorum.node", "kvorum.ha", "kvorum.storage", "kvorum.cluster", "kvorum.tasks")
 OURS = [m for m in packages.methods() if m.handler.__module__.startswith(ROOMS) and (m.verb, m.path) in KNOWN]
 ELSEWHERE = {
-    # Only this node has this data, so it answers. In the known API, every node has the data.
+    # Only the node in the path has this data, so it answers. In Proxmox VE, every node has the data.
     ("GET", "/nodes/{node}/rrddata"),
     ("GET", "/nodes/{node}/qemu/{vmid}/rrddata"),
     ("GET", "/nodes/{node}/storage/{storage}/rrddata"),
@@ -60,7 +60,11 @@ ELSEWHERE = {
     ("GET", "/nodes/{node}/storage/{storage}/rrd"),
 }
 NEED_NOT = {("POST", "/cluster/config/join", name) for name in ("fingerprint", "password")}
-"""Optional here: the refusal shows the fingerprint for the admin to compare, and a token has both."""
+"""Parameters that the schema requires, but that are optional in Kvorum.
+
+A join token replaces both the fingerprint and the password. A join without a fingerprint is refused, and the
+error shows the fingerprint for the administrator to compare.
+"""
 BEYOND = {
     ("POST", "/cluster/config/join"): {"token", "keep-guests", "renumber"},
     ("POST", "/cluster/config/nodes/{node}"): {"brought", "withdrawal"},
@@ -69,13 +73,13 @@ BEYOND = {
     ("POST", "/storage"): {"repository", "server-password"},
     ("PUT", "/storage/{storage}"): {"server-password"},
 }
-"""Kvorum's own parameters, which no known client sends.
+"""Kvorum's own parameters, which clients of the Proxmox VE API don't send.
 
-They are for a join by token or with guests, the time to confirm a network change, HA's full status, and
-restic's settings.
+They cover a join with a token or with guests, the deadline for confirming a network change, HA's full status,
+and restic's settings.
 """
 ROOT_ALONE = re.compile(r"/cluster/config.*")
-"""The schema states this only in prose."""
+"""Matches the paths on which only root may make changes. The schema states this only in prose."""
 
 
 def name(method: Method) -> str:
@@ -157,9 +161,9 @@ QUERY = {
 ABSENT = re.compile(
     r".*(\{(id|sid|group|rule|iface|volume)\}|/included_volumes|/config/join|/import-metadata)"
 )
-"""These ask for an object that does not exist, and get an error message."""
+"""Matches the methods that may fail in this test, because the requested object does not exist."""
 NEEDS = re.compile(r".*/services.*|.*/(journal|syslog)|.*/rrd")
-"""These need something that the test host may lack: systemd, a journal or a history."""
+"""Matches the methods that may fail because the test host lacks systemd, a journal or recorded statistics."""
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")

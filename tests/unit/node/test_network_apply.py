@@ -19,11 +19,14 @@ OLD, NEW = "# old\n", "# new\n"
 
 
 class Dead(BaseException):
-    """The daemon dies here, so no later step runs."""
+    """Simulates the daemon's death at the point where it is raised, so that no later step runs."""
 
 
 class World:
-    """A node with ifupdown2. ``reachability`` returns which hosts answer with the loaded configuration."""
+    """A node with a simulated ifupdown2.
+
+    ``reachability`` gets the text of the loaded configuration, and returns which hosts answer.
+    """
 
     def __init__(self, etc: Path) -> None:
         self.files = HostFiles(etc)
@@ -154,7 +157,10 @@ async def test_edits_during_an_apply_stay_pending(world: World) -> None:
 async def test_a_daemon_that_dies_at_any_step_leaves_the_old_or_the_new_wholly(
     world: World, reachable: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The daemon dies at each effect in turn. The next daemon finishes with the old or the new file."""
+    """The daemon dies at each file change and each command in turn.
+
+    After its restart, the node must have either the old or the new network configuration.
+    """
     outcomes = []
     for step in range(40):
         world.files.remove("network/interfaces.before")

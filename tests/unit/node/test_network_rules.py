@@ -35,7 +35,7 @@ PRESENT = frozenset({"lo", "eno1", "eno2", "eno3", "eno4", "vmbr0"})
 
 
 def made(name: str, **given: object) -> None:
-    """Make or change an interface as the method does."""
+    """Create or change an interface and check the result, as the API method does."""
     file = change(Interfaces.parse(TEXT), name, given)
     check(file, name, str(given["type"]), PRESENT)
 

@@ -60,7 +60,7 @@ async def mail_server(box: Mailbox, port: int = 0) -> AsyncIterator[int]:
 
 
 class Node:
-    """A node's notifications. ``clock`` is the time by which pauses are measured."""
+    """A node that sends notifications. ``now`` is the fake time that decides when a retry is due."""
 
     def __init__(self, root: Path, config: str = "", private: str = "") -> None:
         self.store = MemoryStore("n1")

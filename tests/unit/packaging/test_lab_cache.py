@@ -1,4 +1,4 @@
-"""Tests that a cached root stays while it is in use, despite concurrent builds and removals."""
+"""Tests that a cached root file system stays while it is in use, despite concurrent builds and removals."""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Tests the parallel test lanes: all are shown, the first failure counts, and a stop signal reaches each."""
+"""Tests the script that runs several pytest processes (lanes) in parallel.
+
+The output of every lane is shown, the first failure sets the exit status, and a stop signal reaches every
+lane.
+"""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ def test_the_daemons_and_the_api_s_description_name_the_packages_version() -> No
 
 
 def test_the_version_is_later_than_the_released_one() -> None:
-    """Otherwise `apt install` of the new package does nothing on a server that has the old one."""
+    """Without a higher version, ``apt install`` does nothing on a server that has the released package."""
     lists = (REPOSITORY / "tests/unit/interface").glob("released-*.json.xz")
     released = [path.name.removeprefix("released-").removesuffix(".json.xz") for path in lists]
     assert released and all(numbers(one) < numbers(VERSION) for one in released)

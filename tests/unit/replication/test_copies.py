@@ -28,7 +28,7 @@ from kvorum.replication.target import Receiver
 
 
 class BothWays(Replication):
-    """The same job, but node n1 can also receive."""
+    """A replication setup in which the source node n1 can also receive replicas."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -109,7 +109,7 @@ async def test_only_the_difference_goes_there_and_back(replication: BothWays, on
         await target.manager.need_running(100).monitor.execute("stop")
     now = [1] * 4 + [0] * 5 + ([7, 8] if online else [0, 0]) + [0] * 5
     assert bytes_of(target, root) == [now, now]
-    # The volumes left at the source become the reverse job's replica. A raw volume can't be one.
+    # The volumes left at the source become the reverse job's replica, except for raw volumes.
     kept = replication.at_source.replicas.read("100-0")
     assert kept is not None and set(kept.volumes) == {"scsi0"}
     left = [path.name for path in root.glob("local/images/100/*") if "replica" not in path.name]

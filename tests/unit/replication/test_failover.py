@@ -95,7 +95,7 @@ def test_only_disks_on_storages_of_one_node_need_a_replica() -> None:
     assert needs is not None and needs.disks == {"scsi1": "local:100/b.raw"}
 
 
-# With disks
+# Tests with real disks
 
 
 class LostNode:
@@ -242,7 +242,7 @@ class WayBack:
         self.sender = Sender(new.manager, new.storages, points, peers, world.root / "r4")
 
     async def run(self) -> int:
-        """Run the job; return how many bytes were sent."""
+        """Run the job. Returns the number of bytes sent."""
         return (await self.sender.run(jobs(self.lost.node.store)["100-0"], self.lost.replication.log)).bytes
 
 

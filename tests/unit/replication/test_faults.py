@@ -32,7 +32,7 @@ ROUNDS = int(os.environ.get("KVORUM_ROUNDS", "5"))
 SEED = int(os.environ.get("KVORUM_SEED", "1"))
 SLOTS, BLOCK = 16, 64 << 10
 ROOM = 160 * MIB
-"""The size of the file system with all disks."""
+"""The size in bytes of the tmpfs that holds all disks."""
 
 
 class FaultyPeers(DirectPeers):
@@ -100,7 +100,7 @@ class Faults:
         self.peers: FaultyPeers = replication.peers
 
     def kill(self, part: str, number: int = signal.SIGKILL) -> None:
-        """Send a signal to the processes with this part in their command lines."""
+        """Send the signal ``number`` to each child process whose command line contains ``part``."""
         for process in psutil.Process().children(recursive=True):
             with contextlib.suppress(psutil.Error):
                 if part in " ".join(process.cmdline()):
@@ -223,7 +223,10 @@ async def test_no_fault_breaks_a_restore_point(replication: Replication) -> None
 
 
 def check(it: Replication, writer: Writer, safe: int) -> int:
-    """Checks that the newest restore point is consistent across both disks and has all up to ``safe``."""
+    """Check that the newest restore point is consistent across both disks.
+
+    Both disks must have every number up to ``safe``. Returns the last number that both have.
+    """
     first, second = (number_of(slots, writer.written + 1) for slots in it.holds())
     assert first - second in (0, 1), f"the disks stand at {first} and {second}"
     assert second >= safe, f"the newest restore point has {second}, but {safe} was safe"

@@ -194,7 +194,10 @@ async def test_the_runner_follows_jobs_and_guests(ctx: Context) -> None:
 
 @pytest.mark.parametrize("disabled", [False, True])
 async def test_a_run_that_began_before_a_request_does_not_answer_it(ctx: Context, disabled: bool) -> None:
-    """That run's restore point lacks the guest's later writes, which a migration needs."""
+    """A request for a run must wait for a new run if one is already in progress.
+
+    The earlier run's restore point lacks the guest's later writes, and a migration needs these writes.
+    """
     sender = Sender()
     runner = Runner(ctx.store, sender, Receiver(), SimpleNamespace())  # type: ignore[arg-type]
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))

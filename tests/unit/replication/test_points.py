@@ -210,7 +210,7 @@ async def test_half_written_disks_replace_no_restore_point(
 
 
 async def test_a_template_is_not_rolled_back(replication: Replication) -> None:
-    """Its linked clones read their unchanged blocks from its disks."""
+    """A rollback would corrupt the template's linked clones, which read unchanged blocks from its disks."""
     first = await replication.run()
     await replication.source.manager.registry.edit(100, {"template": "1"}, who="root@pam")
     with pytest.raises(KvorumError, match="VM 100 is a template"):

@@ -262,7 +262,7 @@ async def test_a_disk_that_grows_is_not_copied_whole(replication: Replication) -
 
 
 async def test_a_copy_has_all_data_in_order_and_no_more(replication: Replication) -> None:
-    """The boundaries of chunks, pieces and threads differ from those of the data ranges."""
+    """The disk's data does not begin or end at the boundaries at which the sender splits its work."""
     kind = replication.source.storages.get("local")
     volume = await kind.allocate(100, 13 * MIB, "raw")
     data = bytearray(random.Random(1).randbytes(13 * MIB))

@@ -67,7 +67,10 @@ def test_a_request_during_a_run_starts_another_one(end: Ended) -> None:
 
 
 def test_no_scheduled_run_follows_a_requested_one_at_once() -> None:
-    """It would open the replica's volumes again, which the migration that made the request needs next."""
+    """A migration requests a run, and needs the replica's volumes right afterwards.
+
+    A scheduled run at that moment would open the volumes again.
+    """
     state, _ = step(begun(EACH_SECOND), Ended("100-0", sync=NOON), NOON + 0.2)
     state, _ = step(state, Asked("100-0"), NOON + 0.8)
     state, started = step(state, Ended("100-0", sync=NOON + 0.8), NOON + 1.9)
@@ -158,7 +161,10 @@ def test_a_busy_guest_is_no_failure() -> None:
 
 @pytest.mark.parametrize(("jobs", "took"), [(20, 0.8), (7, 2.7)])
 def test_many_frequent_jobs_of_one_node_stay_recent(jobs: int, took: float) -> None:
-    """The jobs run every 5 s on a busy node. In the second case, some runs end after their next time."""
+    """The jobs run every 5 s on a busy node.
+
+    With 7 jobs of 2.7 s each, some runs end only after the job's next run is due.
+    """
     every = CalendarEvent.parse("*:*:0/5")
     ids = [f"{100 + number}-0" for number in range(jobs)]
     state, started = step(State(), Configured(dict.fromkeys(ids, every)), NOON)

@@ -158,7 +158,10 @@ class SpiceChannel(Parameters):
 
 
 async def spice_channel(ctx: Context, p: SpiceChannel) -> Conversation:
-    """Serves a SPICE channel as ``guests`` does, but without a guest: it echoes its input with a name."""
+    """Serve a SPICE channel like the package ``guests``, but without a guest.
+
+    The channel echoes its input, prefixed with the node's name, the client's address and the user.
+    """
     if ctx.service(Authentication).spice_ticket_of(p.ticket) is None or p.vmid == FORBIDDEN_GUEST:
         raise PermissionDenied("Permission check failed (/vms/200, VM.Console)")
 

@@ -390,7 +390,10 @@ async def test_metrics_are_plain_text_for_permitted_users(cluster: "Cluster") ->
 
 
 async def test_a_node_is_found_by_a_name_it_once_had(cluster: "Cluster") -> None:
-    """A task's id keeps the node's old name. A node's current name wins over another's former name."""
+    """Requests for a renamed node must work under its old name, because task ids still contain that name.
+
+    If another node has that name now, the request goes to the other node.
+    """
     headers = await cluster.login()
     former = [{"old": old, "new": "n2", "time": 1, "by": "root@pam"} for old in ("n9", "n1")]
     for node in (cluster.n1, cluster.n2):

@@ -27,7 +27,10 @@ def shake(client: ssl.SSLContext, shown: Pair, directory: Path) -> None:
 
 
 def talk(client: ssl.SSLContext, server: ssl.SSLContext, name: str) -> None:
-    """Runs an in-memory handshake. Raises the errors of ``ssl``, the client's first."""
+    """Run a TLS handshake in memory.
+
+    Raises ``ssl.SSLError``; if both sides fail, it is the client's error.
+    """
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     ends = [
         client.wrap_bio(to_client, to_server, server_hostname=name),
@@ -66,7 +69,7 @@ def signed(store: MemoryStore) -> Pair:
 async def test_without_a_certificate_the_tls_handshake_is_refused(
     store: MemoryStore, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """This happens during a join, and must not log a traceback."""
+    """A node briefly has no certificate during a join. A handshake at that time must not log a traceback."""
     server = Certificates(store).listening()
     await store.transact([Delete("nodes/n1/pve-ssl.pem")])
     client = ssl.create_default_context()
@@ -93,7 +96,10 @@ async def test_a_signed_but_unlisted_certificate_is_not_trusted(store: MemorySto
 async def test_a_node_without_members_trusts_the_nodes_in_corosync_conf(
     store: MemoryStore, tmp_path: Path
 ) -> None:
-    """A node whose Corosync was expelled fetches the configuration from the listed nodes only."""
+    """A node whose Corosync has exited has no list of members, but must fetch the new corosync.conf.
+
+    For this, it trusts only the nodes in its current corosync.conf.
+    """
     certificates, pair = Certificates(store), signed(store)
     await store.write("nodes/n2/pve-ssl.pem", pair.certificate)
     alone = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"}))

@@ -1,4 +1,7 @@
-"""Tests that ``digest``, the optimistic lock, works wherever the known API has it, and refuses old values."""
+"""Tests the parameter ``digest``, which is an optimistic lock.
+
+It must work wherever the Proxmox VE API has it, and an outdated digest must be refused.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +39,7 @@ PUT /nodes/{node}/qemu/{vmid}/config
 PUT /nodes/{node}/qemu/{vmid}/resize
 PUT /storage/{storage}
 """
-"""The methods of the known API with this parameter, without SDN, firewalls and the like."""
+"""The methods of the Proxmox VE API that take ``digest``, except those for SDN, firewalls and the like."""
 
 REFUSED = r"^detected modified configuration - file changed by other user\? Try again\.$"
 OLD = "0" * 40

@@ -17,7 +17,10 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.slow
 
 SOON_S = 4.0
-"""Covers four daemons that the fixture stops in turn. Two of them wait for the client."""
+"""The seconds within which all four daemons must stop.
+
+The fixture stops them one after another, and two of them wait for the client.
+"""
 
 
 async def ask(cluster: "Cluster", path: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -45,7 +48,7 @@ async def ending(cluster: "Cluster") -> float:
 @pytest.mark.parametrize("node", ["n1", "n2"])
 async def test_a_method_that_hangs_does_not_hold_the_daemon_up(cluster: "Cluster", node: str) -> None:
     _, writer = await ask(cluster, f"json/nodes/{node}/hang")
-    await asyncio.sleep(0.2)  # until it hangs
+    await asyncio.sleep(0.2)  # lets the request reach the hanging method
     assert await ending(cluster) < SOON_S
     writer.transport.abort()
 
@@ -68,7 +71,10 @@ async def test_an_open_event_stream_does_not_hold_the_daemon_up(cluster: "Cluste
 
 @pytest.mark.parametrize("node", ["n1", "n2"])
 async def test_a_followed_task_does_not_hold_the_daemon_up(cluster: "Cluster", node: str) -> None:
-    """The log passes through pveproxy from pvedaemon or another node. Neither stream ends by itself."""
+    """A client follows the log of a task that never ends.
+
+    pveproxy relays the log from pvedaemon or from another node. Neither stream ends by itself.
+    """
 
     async def run(log: TaskLog) -> None:
         log.line("it begins")

@@ -247,7 +247,10 @@ async def test_an_error_message_cannot_add_headers_and_is_complete_in_the_body(c
 async def test_a_header_that_trickles_in_is_not_waited_for(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Each fragment arrives within any idle timeout, so the deadline must apply to the whole header."""
+    """A client can send a header in pieces, fast enough never to reach an idle timeout.
+
+    So the deadline must apply to the whole header.
+    """
     monkeypatch.setattr(listen, "KEEPALIVE_S", 1.0)
 
     async def handle(request: web.BaseRequest) -> web.StreamResponse:

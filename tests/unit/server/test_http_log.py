@@ -49,7 +49,7 @@ def test_an_error_of_our_own_keeps_its_traceback() -> None:
 async def test_garbage_on_the_port_is_logged_in_one_line(
     cluster: "Cluster", caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(http_log.logger, "filters", [Malformed()])  # other tests have sent many
+    monkeypatch.setattr(http_log.logger, "filters", [Malformed()])  # resets the log's rate limit
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     reader, writer = await asyncio.open_connection("127.0.0.1", cluster.port, ssl=context)

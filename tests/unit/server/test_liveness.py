@@ -16,7 +16,10 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class Listener:
-    """A node that answers ``answers`` probes. Later probes raise ``then``, or hang if it is ``None``."""
+    """A fake node that answers the first ``answers`` probes.
+
+    Later probes raise the exception ``then``, or hang if ``then`` is ``None``.
+    """
 
     def __init__(self, answers: int = 0, then: Exception | None = None) -> None:
         self.answers, self.then, self.probes, self.at_once = answers, then, 0, 0

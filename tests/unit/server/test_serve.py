@@ -18,7 +18,7 @@ def free_port() -> int:
 
 
 async def test_serve_keeps_its_keys_over_a_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """An earlier ticket is still valid, because the store on disk has the keys."""
+    """A ticket stays valid after a restart, because the store keeps the signing keys on disk."""
     monkeypatch.setattr(packages, "SERVICES", ("tasks",))
     port, context = free_port(), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE

@@ -109,7 +109,7 @@ class World:
             head = await reader.readuntil(b"\r\n\r\n")
             assert head.startswith(b"HTTP/1.0 200 "), head + await reader.read()
             context = ssl.create_default_context(cadata=self.cluster.ca)
-            context.check_hostname = False  # the file names the subject instead
+            context.check_hostname = False  # the viewer file names the certificate's subject instead
             await writer.start_tls(context)
         shown = dict(part[0] for part in writer.get_extra_info("peercert")["subject"])
         return reader, writer, shown["commonName"]
@@ -160,7 +160,7 @@ async def test_many_bytes_pass_unchanged(world: World) -> None:
 
 
 async def test_each_message_has_a_tls_record_of_its_own(world: World) -> None:
-    """spice-gtk misses the second message in a record until more data arrives."""
+    """If a TLS record holds two messages, spice-gtk does not see the second until more data arrives."""
     reader, writer = await world.raw()
     writer.write(request.request(world.ticket("n1"), "n0"))
     context = ssl.create_default_context(cadata=world.cluster.ca)

@@ -63,7 +63,7 @@ async def test_errors_are_reported_before_the_websocket_opens(cluster: Any, node
 
 @pytest.fixture
 def shells(cluster: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Both nodes give terminals, with a plain shell on them."""
+    """Make the terminals of both nodes run a plain ``/bin/sh``."""
     assert terminal, "its import declares the methods, before the nodes are started"
     monkeypatch.setattr(session, "command", lambda user: ["/bin/sh"])
 

@@ -172,7 +172,10 @@ async def test_only_a_backup_that_is_there_takes_notes(tmp_path: Path) -> None:
 async def test_returned_names_are_synced_to_disk(
     storage: DirectoryStorage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A name is durable only after its folder is synced, so each folder's last sync must cover its names."""
+    """A file's name survives a power cut only after its folder is synced.
+
+    So every operation must sync the folder after its last change to it.
+    """
     synced: dict[Path, list[str]] = {}
     real = os.fsync
 

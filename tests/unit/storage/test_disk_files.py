@@ -24,7 +24,10 @@ def killed_at_a_sync(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("killed_at_a_sync")
 def test_a_removal_that_is_broken_off_leaves_no_empty_folder(tmp_path: Path) -> None:
-    """The folder must be removed before the sync, which takes milliseconds and may be interrupted."""
+    """A disk's empty folder must be removed before the sync.
+
+    The sync takes milliseconds, and the daemon may be killed during it.
+    """
     disk = tmp_path / "images" / "100" / "vm-100-disk-0.raw"
     disk.parent.mkdir(parents=True)
     disk.touch()

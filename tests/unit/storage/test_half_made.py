@@ -1,6 +1,6 @@
 """Tests that no volume remains if the daemon dies while creating it.
 
-The node is copied at every step, and a new daemon starts on the copy.
+To simulate a crash, the node's files are copied at every step. A new daemon then starts on the copy.
 """
 
 from __future__ import annotations

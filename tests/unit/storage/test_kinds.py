@@ -44,7 +44,10 @@ def mounted_here(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Mounts:
 
 @pytest.fixture(params=sorted(name for name, kind in KINDS.items() if "images" in kind.holds))
 def open_kind(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Open:
-    """Returns a function that opens the same storage of this kind with additional settings."""
+    """Returns a function that opens a storage of the kind under test.
+
+    Every call opens the same storage, and may add settings.
+    """
     if request.param == "zfspool":
         fake_zfs.install(tmp_path / "zfs", monkeypatch, "tank")
         monkeypatch.setattr(zfspool, "KERNEL", tmp_path / "none")
@@ -280,7 +283,10 @@ def holds(kind: StorageKind, volume: VolumeId, byte: int) -> bool:
 
 @pytest.fixture(params=["snapshots", "copied_snapshots"])
 def with_snapshots(request: pytest.FixtureRequest, kind: StorageKind) -> str:
-    """Returns a format that this kind can snapshot, either always or for small volumes."""
+    """Returns an image format of which this kind of storage can take snapshots.
+
+    Each test runs twice: with normal snapshots, and with snapshots that copy the file of a small volume.
+    """
     formats: frozenset[str] = getattr(kind.capabilities, request.param)
     if not formats:
         pytest.skip("it makes none of this sort")
@@ -428,7 +434,7 @@ async def test_a_clone_is_linked_to_a_snapshot_if_the_kind_supports_it(
 async def test_two_exports_of_one_file_system_both_get_their_folders(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Their mounts have the same device number."""
+    """Two NFS exports of one file system have the same device number when they are mounted."""
     mounts = mounted_here(tmp_path, monkeypatch)
     for name in ("s1", "s2"):
         options = {"server": "nas", "export": f"/{name}", "path": str(tmp_path / name), "content": "iso"}

@@ -118,7 +118,10 @@ def test_arbitrary_bytes_raise_no_other_error(data: bytes) -> None:
 @settings(suppress_health_check=[HealthCheck.too_slow])
 @given(st.data())
 def test_a_damaged_descriptor_is_read_or_refused(data: st.DataObject) -> None:
-    """Parts are cut out, doubled and replaced. The result is an appliance with plain names, or an error."""
+    """Random parts of an OVF descriptor are removed, duplicated or replaced.
+
+    Parsing must either raise ``NotAnAppliance``, or return disks whose file names contain no path.
+    """
     text = bytearray(envelope(*WHOLE))
     for _ in range(data.draw(st.integers(1, 4))):
         at = data.draw(st.integers(0, len(text)))

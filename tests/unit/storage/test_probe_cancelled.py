@@ -1,4 +1,4 @@
-"""Tests that a cancelled caller ends, even if its answer arrives at the same moment."""
+"""Tests that a storage probe's caller can be cancelled, even if the answer arrives at the same moment."""
 
 import asyncio
 

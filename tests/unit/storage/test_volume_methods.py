@@ -186,7 +186,7 @@ async def test_a_download_comes_in_as_a_task(world: World) -> None:
 async def test_an_image_that_reaches_beyond_its_storage_is_not_copied(
     world: World, tmp_path: Path, options: tuple[str, ...]
 ) -> None:
-    """A guest controls the image's content, which may refer to any file."""
+    """A guest controls its image's content, and a qcow2 header can refer to any file on the host."""
     secret = tmp_path / "secret"
     secret.write_bytes(b"the host's own".ljust(1 << 20, b"."))
     image = world.place / "images/100/vm-100-disk-0.qcow2"

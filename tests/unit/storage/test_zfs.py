@@ -1,4 +1,4 @@
-"""Tests the use of the ``zfs`` command: the translation of its errors, and zvols where they are available."""
+"""Tests calls of the ``zfs`` command, the translation of its errors, and the use of zvols where available."""
 
 from __future__ import annotations
 
@@ -117,7 +117,10 @@ async def test_a_volume_is_used_after_its_device_has_appeared(
 def test_a_link_to_the_device_of_another_volume_is_not_used(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """udev has not yet seen that the volume was renamed and that another one has its device number."""
+    """A volume was renamed, and another volume now has its device number.
+
+    udev has not updated the link under /dev/zvol yet.
+    """
     monkeypatch.setattr(zvols, "DEVICES", tmp_path)
     monkeypatch.setattr(zvols, "DEADLINE_S", 0.1)
     names = {"zd0": "tank/vm-101-disk-0"}

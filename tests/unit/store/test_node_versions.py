@@ -1,4 +1,8 @@
-"""Tests reading versions and features from published records, and from stored notes for offline nodes."""
+"""Tests reading each node's version and features.
+
+They come from the record that the node publishes. For an offline node, they come from a file in the store
+(its note).
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,7 @@ NAMES = ("n1", "n2", "n3")
 MEMBERS = tuple(Member(name, number, f"10.0.0.{number}", True) for number, name in enumerate(NAMES, 1))
 HERE = own(kvorum.__version__)
 RELEASED = {"version": "0.1.0", "cpu": 0.5}
-"""Part of the record that 0.1.0 publishes. The reader ignores the other fields, as it does ``cpu``."""
+"""Part of the record that version 0.1.0 publishes. ``cpu`` stands for the fields that the reader ignores."""
 
 
 class Cluster(MemoryStore):
@@ -78,7 +82,7 @@ async def test_a_node_that_is_off_is_remembered(store: Cluster) -> None:
 
 
 async def test_an_online_nodes_record_overrides_its_note(store: Cluster) -> None:
-    """A node that was downgraded has lost its features."""
+    """A node that was downgraded no longer has the features that the store has noted for it."""
     await store.write(note_path("n2"), note(Advertised("0.2.0", ("x",))))
     store.tell("n2", **RELEASED)
     assert store.shown()["n2"] == Advertised("0.1.0")
@@ -111,7 +115,7 @@ async def test_one_node_writes_for_all() -> None:
 
 
 async def test_a_node_that_has_left_gets_no_folder_again(store: Cluster) -> None:
-    """The node is removed between the check and the write."""
+    """Node n3 is removed from the cluster just before its version would be written to its folder."""
     store.tell("n3", **RELEASED)
     transact = store.transact
 

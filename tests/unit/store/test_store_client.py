@@ -199,7 +199,11 @@ async def test_restoring_an_unknown_revision_changes_nothing(paths: Paths, numbe
 
 
 async def test_a_precondition_keeps_the_digest_that_its_caller_has_read(paths: Paths) -> None:
-    """A change that was read can be lost in a partition, and another change can then get its version."""
+    """A precondition must compare a file's digest, because its version number is not enough.
+
+    A caller may have read a change that is later lost in a network partition. Another change can then get the
+    same version number.
+    """
     async with store(paths), StoreClient(paths.store_socket) as client:
         version = await client.write("x", b"the majority's change")
         lost = File("x", b"the lost change", version, 0.0)
@@ -220,7 +224,10 @@ async def test_the_mirror_follows_a_file_that_becomes_a_directory_and_back(paths
 async def test_a_change_that_is_too_large_is_not_blamed_on_quorum(
     paths: Paths, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Callers try again after ``NoQuorum`` and ``Conflict``, which can't help here."""
+    """A change that is too large must raise neither ``NoQuorum`` nor ``Conflict``.
+
+    Callers retry after these errors, and a retry can't help.
+    """
     monkeypatch.setattr("kvorum.store.ipc.messages.FRAME_BYTES", 10_000)
     async with store(paths), StoreClient(paths.store_socket) as client:
         with pytest.raises(KvorumError) as refused:

@@ -118,7 +118,10 @@ def test_a_file_that_can_not_be_read_leaves_nothing(tmp_path: Path, text: str) -
 
 
 def test_of_the_whole_clusters_log_a_node_takes_its_own_entries(tmp_path: Path) -> None:
-    """The first daemon after 0.1.0 does this with the package's copy of ``.clusterlog``."""
+    """On an upgrade from 0.1.0, the package saves the log of the whole cluster to a file.
+
+    The new daemon keeps only its own node's entries from this file.
+    """
     kept = tmp_path / "clusterlog.json"
     entry = {"uid": 5, "time": 1, "pri": 6, "tag": "pvedaemon", "pid": 1, "user": "root@pam", "msg": "x"}
     kept.write_text(json.dumps({"data": [{**entry, "node": "n2"}, {**entry, "node": "n1"}]}))

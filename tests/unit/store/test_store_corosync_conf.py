@@ -126,7 +126,10 @@ async def test_an_editor_that_moves_files_into_place_is_judged_alike(
 async def test_an_editor_that_moved_the_old_one_away_is_judged_by_what_runs(
     face: Filesystem, host: ReplicaDriver
 ) -> None:
-    """vim renames the file to a backup, writes a new one, and renames the backup back if that fails."""
+    """To save a file, vim renames it to a backup name and writes a new file.
+
+    If the write fails, vim restores the backup by renaming it.
+    """
     await face.rename(ROOT, b"corosync.conf", ROOT, b"corosync.conf~", 0, CTX)  # type: ignore[arg-type]
     with pytest.raises(pyfuse3.FUSEError):
         await written(face, b"corosync.conf", MADE.with_votes("n1", 2).text)
@@ -154,7 +157,10 @@ async def test_the_votes_of_offline_nodes_are_not_counted_on(face: Filesystem, h
 async def test_a_refusal_is_over_with_the_next_version_in_force_whoever_made_it(
     face: Filesystem, host: ReplicaDriver
 ) -> None:
-    """``pvecm`` and other nodes don't write through this file system."""
+    """The report of a refused edit must be cleared as soon as Corosync runs a newer corosync.conf.
+
+    The newer version may come from ``pvecm`` or from another node, which both bypass this file system.
+    """
 
     def tell(node: str, key: str, value: bytes) -> None:
         host.publish(key, value, 30.0)
@@ -175,7 +181,7 @@ async def test_a_refusal_is_over_with_the_next_version_in_force_whoever_made_it(
 async def test_corosyncs_refusal_is_reported_while_the_former_text_is_in_force_again(
     face: Filesystem, host: ReplicaDriver
 ) -> None:
-    """Version 2 was refused and replaced by version 3, which has the text of version 1."""
+    """Corosync refused version 2. It was replaced by version 3, which restores the text of version 1."""
     given_back = MADE.with_version(3).text.encode()
     await host.transact([Write("corosync.conf", given_back)], (), "pvedaemon", 5)
     host.publish(REFUSED, b"corosync refused version 2", 3600.0)

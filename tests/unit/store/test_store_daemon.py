@@ -32,7 +32,10 @@ def test_the_daemon_does_without_trio_and_leaves_it_to_others() -> None:
 
 
 async def test_the_store_ends_when_its_replica_fails(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Otherwise it would keep telling its clients that it has quorum, and systemd would not restart it."""
+    """The store's daemon must exit when its replica fails, so that systemd restarts it.
+
+    If it kept running, it would keep telling its clients that it has quorum.
+    """
 
     async def fail(*_: object) -> None:
         raise RuntimeError("an internal error")

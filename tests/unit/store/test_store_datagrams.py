@@ -47,7 +47,7 @@ def introduce(one: Ear, two: Ear) -> None:
 
 
 def to(reaches: DatagramTransport) -> socket.socket:
-    """Returns a non-member's socket that sends to this node."""
+    """Returns a UDP socket that belongs to no member and sends to the transport ``reaches``."""
     stranger = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     reach = msgspec.msgpack.decode(reaches.reach(), type=PeerAddress)
     stranger.connect((reach.address, reach.port))

@@ -1,4 +1,4 @@
-"""Tests the database's content after its records, and reading the membership from corosync.conf."""
+"""Tests writing records to the store's database and journal, and reading the nodes from corosync.conf."""
 
 from __future__ import annotations
 
@@ -111,7 +111,10 @@ async def test_memory_is_given_back_once_after_each_pause(
 async def test_memory_is_given_back_also_when_a_full_batch_ended_the_burst(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The pause after the burst's first record is still running then, and no record follows."""
+    """Free memory must be returned to the kernel even if the last record of a burst fills a batch.
+
+    The timer that the first record started is still running at that moment, and no further record arrives.
+    """
     path, given, loop = tmp_path / "config.db", asyncio.Event(), asyncio.get_running_loop()
     load(path)
     monkeypatch.setattr(checkpointer, "PAUSE_SECONDS", 30)
@@ -184,7 +187,7 @@ async def test_a_spoilt_journal_sets_the_database_aside(tmp_path: Path) -> None:
 
 
 async def journaled(path: Path, *records: Record) -> None:
-    """Run the disk once, and write the records through the journal."""
+    """Open the store's disk, write the records through its journal, and close it."""
     load(path)
     synced: asyncio.Queue[int] = asyncio.Queue()
     disk = Disk(path, synced.put_nowait, failed, failed)
@@ -254,7 +257,10 @@ async def test_records_too_large_for_the_journal_keep_their_place(tmp_path: Path
 
 
 async def test_records_of_the_previous_run_are_not_reported_as_synced(tmp_path: Path) -> None:
-    """Each run counts its serials from 1, so an old serial would stand for records that are not on disk."""
+    """After each start, the daemon numbers its records from 1 again.
+
+    Reporting a number from before the restart as synced would confirm new records that are not on disk yet.
+    """
     path = tmp_path / "config.db"
     load(path)
     synced: asyncio.Queue[int] = asyncio.Queue()
@@ -278,7 +284,7 @@ async def test_records_of_the_previous_run_are_not_reported_as_synced(tmp_path: 
 
 @pytest.fixture
 def may_commit(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
-    """Makes the database wait with its records until the event is set, like a slow disk."""
+    """Returns an event. Until it is set, the database's commits block, as on a slow disk."""
     allowed, commit = threading.Event(), Database.commit
 
     def slowly(self: Database, entries: Sequence[Entry]) -> None:
@@ -293,7 +299,10 @@ def may_commit(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
 async def test_records_still_reach_the_database_after_a_wait_for_it_was_cancelled(
     tmp_path: Path, may_commit: threading.Event
 ) -> None:
-    """The server cancels the wait when a client that asked for a file's history disconnects."""
+    """To answer a request for a file's history, the server waits until the database has all records.
+
+    The wait is cancelled if the client disconnects.
+    """
     path = tmp_path / "config.db"
     load(path)
     disk = Disk(path, lambda _: None, failed, failed)

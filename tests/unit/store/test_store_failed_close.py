@@ -27,7 +27,10 @@ WHO = Mock(spec=pyfuse3.RequestContext, uid=0, gid=0, pid=1, umask=0)
 async def test_data_of_a_failed_close_is_not_written_at_release(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: KvorumError, number: int
 ) -> None:
-    """A close causes two requests: ``flush``, whose result the program gets, and then ``release``."""
+    """close(2) causes two FUSE requests, ``flush`` and then ``release``.
+
+    The program gets only the result of ``flush``.
+    """
     forgotten = threading.Event()
     monkeypatch.setattr(pyfuse3, "invalidate_entry", lambda parent, name: forgotten.set())
     paths = Paths.under(tmp_path)
@@ -62,7 +65,10 @@ async def test_data_of_a_failed_close_is_not_written_at_release(
 async def test_a_later_close_writes_the_data_of_an_earlier_failed_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """After ``{ a; b; } > f``, the file must not have a hole in place of a's lines."""
+    """In the shell command ``{ a; b; } > f``, the close after ``a`` fails and the close after ``b`` works.
+
+    The file must then contain the output of ``a``, and not a hole in its place.
+    """
     async with running_store(Paths.under(tmp_path), node="n1", fuse=False, corosync=False) as host:
         await host.transact((), (), "test", 20)
         filesystem = Filesystem(host, MembershipSource(None, "n1"), lambda: None)

@@ -31,7 +31,10 @@ ROOT: Any = pyfuse3.ROOT_INODE
 
 @dataclass
 class Gate:
-    """Delays changes until it is opened, like a slow group, or refuses the next one."""
+    """Delays the store's changes until ``open`` is set, like a slow cluster.
+
+    If ``refusal`` is set, the next change raises it.
+    """
 
     host: ReplicaDriver
     open: asyncio.Event = field(default_factory=asyncio.Event)
@@ -314,7 +317,10 @@ async def test_a_directory_that_is_gone_since_opendir_is_listed_no_more(
 
 
 async def emptied(face: Filesystem, host: ReplicaDriver, kernel: Kernel) -> tuple[int, Any]:
-    """Opens an existing file with O_TRUNC, with no invalidation pending. Returns inode and handle."""
+    """Create a file, wait for its invalidations, and open it with O_TRUNC.
+
+    Returns the inode and the handle.
+    """
     (inode,) = await known(face, host, b"f")
     info = await face.open(inode, os.O_WRONLY | os.O_TRUNC, CTX)  # type: ignore[arg-type]
     return inode, info.fh
@@ -330,7 +336,10 @@ async def heard_at_close(face: Filesystem, kernel: Kernel, fh: Any) -> list[int]
 async def test_data_that_the_kernel_wrote_is_not_invalidated(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
-    """The kernel has the content, and drops the attributes itself on a write."""
+    """A write through this mount needs no invalidation.
+
+    The kernel already has the new content, and drops its cached attributes by itself.
+    """
     info, _ = await face.create(ROOT, b"new", 0o640, os.O_WRONLY, CTX)  # type: ignore[arg-type]
     await face.write(info.fh, 0, b"new")
     await face.flush(info.fh)
@@ -381,7 +390,10 @@ async def test_data_that_the_kernel_may_have_cached_before_the_commit_is_invalid
 async def test_a_file_that_was_open_when_another_handle_truncated_it_is_invalidated(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
-    """The earlier reader still gets the old content, which fills pages that were not written."""
+    """A reader that opened the file before the truncation still gets the old content.
+
+    Its reads can put old content into the kernel's page cache, in pages that the writer did not write.
+    """
     (inode,) = await known(face, host, b"f")
     await face.open(inode, os.O_RDONLY, CTX)  # type: ignore[arg-type]
     info = await face.open(inode, os.O_WRONLY | os.O_TRUNC, CTX)  # type: ignore[arg-type]
@@ -401,7 +413,11 @@ async def test_a_file_that_was_truncated_and_not_written_is_invalidated(
 async def test_a_file_that_may_be_written_through_mmap_is_invalidated(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
-    """Attributes that were requested meanwhile may arrive after the kernel has dropped its copy."""
+    """A file that is open for reading and writing may be written through mmap(2).
+
+    The kernel can then keep outdated attributes, because an earlier request for them may be answered after
+    the kernel has dropped its cached copy.
+    """
     fh = await created(face, b"new")
     assert await heard_at_close(face, kernel, fh) == [face._inodes.known("f")]
 
@@ -409,7 +425,10 @@ async def test_a_file_that_may_be_written_through_mmap_is_invalidated(
 async def test_a_file_that_was_not_truncated_is_invalidated(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
-    """The kernel's pages may hold older content whose invalidation is still on its way."""
+    """Without a truncation, the kernel's page cache may still hold older content of the file.
+
+    The invalidation of that content may not have arrived yet.
+    """
     (inode,) = await known(face, host, b"f")
     info = await face.open(inode, os.O_WRONLY, CTX)  # type: ignore[arg-type]
     await face.write(info.fh, 0, b"n")
@@ -444,7 +463,10 @@ async def test_a_second_commit_of_an_open_file_is_invalidated(
 async def test_a_file_changed_elsewhere_and_renamed_before_its_invalidation_is_not_stale(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
-    """The kernel moves its cached entry, which still points to the old file."""
+    """On a rename, the kernel moves its cached entry to the new name.
+
+    The entry still points to the old file, so the new name must be invalidated too.
+    """
     await known(face, host, b"f")
     await host.transact([Write("f", b"elsewhere")], (), "", 5)
     await face.rename(ROOT, b"f", ROOT, b"g", 0, CTX)  # type: ignore[arg-type]
@@ -468,7 +490,10 @@ async def slow_kernel(
 async def test_a_change_is_not_done_before_the_local_kernel_cache_is_invalidated(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel, slow_kernel: threading.Event
 ) -> None:
-    """Otherwise a read here could return old content after another node has reported the change as done."""
+    """A change must not complete before this node's kernel has dropped its cached copy.
+
+    If it did, a read on this node could return old content after another node has reported success.
+    """
     await known(face, host, b"f")
     change = asyncio.create_task(host.transact([Write("f", b"new")], (), "", 5))
     while (file := host.tree.read("f")) is None or file.data != b"new":
@@ -482,7 +507,11 @@ async def test_a_change_is_not_done_before_the_local_kernel_cache_is_invalidated
 async def test_a_change_does_not_wait_for_the_kernel_while_it_may_wait_for_us(
     face: Filesystem, gate: Gate, host: ReplicaDriver, kernel: Kernel, slow_kernel: threading.Event
 ) -> None:
-    """The kernel locks a directory during a create or remove, and that request waits for all nodes."""
+    """The kernel locks a directory while a file in it is created or removed.
+
+    That request waits for all nodes. So another change in the directory must not wait for its invalidation,
+    which needs the same lock.
+    """
     await known(face, host, b"f", b"g")
     gate.open.clear()
     removing = asyncio.create_task(face.unlink(ROOT, b"g", CTX))  # type: ignore[arg-type]
@@ -496,7 +525,7 @@ async def test_a_change_does_not_wait_for_the_kernel_while_it_may_wait_for_us(
 async def test_a_change_waits_for_the_kernel_also_while_a_file_beside_it_is_written(
     face: Filesystem, gate: Gate, host: ReplicaDriver, kernel: Kernel, slow_kernel: threading.Event
 ) -> None:
-    """A write locks no directory."""
+    """Writing a file does not lock its directory, so a change of another file there can safely wait."""
     _, beside = await known(face, host, b"f", b"g")
     info = await face.open(beside, os.O_WRONLY | os.O_TRUNC, CTX)  # type: ignore[arg-type]
     await face.write(info.fh, 0, b"n")
@@ -517,7 +546,10 @@ async def test_a_change_waits_for_the_kernel_also_while_a_file_beside_it_is_writ
 async def test_a_change_waits_no_longer_once_a_request_holds_the_directory(
     face: Filesystem, host: ReplicaDriver, kernel: Kernel, slow_kernel: threading.Event
 ) -> None:
-    """Otherwise it deadlocks: the request waits for the change, which waits for the directory's lock."""
+    """A change must stop waiting for its invalidation when a FUSE request locks the directory.
+
+    The request waits for the change, and the invalidation waits for the lock, so waiting would deadlock.
+    """
     await known(face, host, b"f", b"g")
     change = asyncio.create_task(ReplicaDriver.transact(host, [Delete("f")], (), "", 5))
     while host.tree.read("f") is not None:

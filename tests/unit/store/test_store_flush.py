@@ -1,4 +1,4 @@
-"""Tests non-blocking syncs, by the kernel and by a thread."""
+"""Tests syncing a file without blocking, either through the kernel's asynchronous I/O or in a thread."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests the FUSE workers, which the kernel's requests resume."""
+"""Tests the FUSE workers, which sleep until the kernel has a request for them."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ async def test_a_request_is_read_in_the_loop_turn_that_reports_it(pipe: tuple[in
 async def test_no_worker_is_resumed_for_a_request_that_was_already_read(
     pipe: tuple[int, int], count: int
 ) -> None:
-    """A read without a waiting request blocks the loop, and with it the whole store."""
+    """If a worker reads while no request is waiting, it blocks the event loop and thus the whole store."""
     readers = Readers(pipe[0], count)
     for pause in range(200):
         os.write(pipe[1], b"x")

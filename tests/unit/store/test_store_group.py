@@ -20,7 +20,7 @@ OLD, NEW = RingId(1, 8), RingId(1, 12)
 
 @dataclass
 class Votes:
-    """votequorum of two nodes with a QDevice."""
+    """A fake of Corosync's votequorum for two nodes with a QDevice."""
 
     cast: bool = True
     closed = False
@@ -34,7 +34,7 @@ class Votes:
 
 
 class World:
-    """A complete group that has the QDevice's vote. Records its later events in order."""
+    """A ``CorosyncGroup`` of two online nodes with a QDevice. ``told`` records its events in order."""
 
     def __init__(self, settled: Path | None = None) -> None:
         self.told: list[Ballot | MembersChanged] = []
@@ -84,7 +84,7 @@ class World:
         self.group._said(quorate, ring, ())
 
     def waits(self) -> bool:
-        """Returns whether the vote counts only after the full settling time."""
+        """Returns whether the QDevice's vote has to be held for the full settling time before it counts."""
         timer = self.group._settling
         return timer is not None and not timer.cancelled() and timer.when() > loop_time() + 30
 
@@ -172,14 +172,20 @@ async def test_a_refused_node_reports_it_and_waits_for_nothing(world: World) -> 
 
 
 async def test_a_change_within_the_ring_waits(world: World) -> None:
-    """Corosync reports no vote then: the other node's store has left, but both nodes are in the ring."""
+    """The other node's store leaves the group, but both nodes stay in Corosync's ring.
+
+    Corosync reports no new vote of the QDevice in this case, so the full settling time applies.
+    """
     world.members(ALONE)
     world.group._count()
     assert world.waits() and world.ballots == []
 
 
 async def test_a_vote_that_changes_no_quorum_is_seen_with_the_next_message(world: World) -> None:
-    """votequorum sends no event then. But the survivor of the next failure needs to know of that vote."""
+    """votequorum sends no event if the QDevice's vote changes without affecting quorum.
+
+    A node must still notice the change, because it depends on the vote when the other node fails.
+    """
     world.votes.cast = False
     world.group._counted_at -= 10
     world.group._delivered(2, 200, b"")
@@ -195,7 +201,7 @@ async def test_a_vote_that_changes_no_quorum_is_seen_with_the_next_message(world
 async def test_a_node_whose_slow_disk_fails_does_not_join_the_group_again(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Its replica would not answer, so the other members would wait for it."""
+    """A node with a failed disk can't answer. If it joined the group, the other members would wait for it."""
     group = CorosyncGroup(lambda _: None, nodeid=1, address="127.0.0.1", settle_seconds=lambda _: 0.0)
     happened: asyncio.Queue[Event | str] = asyncio.Queue()
 
@@ -219,7 +225,7 @@ async def test_a_node_whose_slow_disk_fails_does_not_join_the_group_again(
 async def test_the_group_pauses_before_it_connects_again_after_a_refusal(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Without a pause, the attempts would block the event loop, and so all reads of /etc/pve."""
+    """Reconnecting to Corosync without a pause would block the event loop, and thus all reads of /etc/pve."""
     group = CorosyncGroup(lambda _: None, nodeid=1, address="127.0.0.1", settle_seconds=lambda _: 0.0)
     happened: list[str] = []
 

@@ -40,7 +40,7 @@ def test_after_a_commit_the_next_write_begins_from_the_file_as_it_is_then() -> N
 
 
 def test_a_write_during_a_commit_keeps_the_data_being_committed() -> None:
-    """A second process writes through its copy of the handle while the first one's close is in progress."""
+    """Two processes share a file handle. One writes while the other's close is still committing its data."""
     handle = Handle(2)
     handle.write(0, b"first", b"old")
     handle.written, handle.committing = False, True

@@ -214,7 +214,7 @@ async def test_a_closed_queue_blocks_no_waiter(patient: Invalidation, hanging: H
 
 
 async def test_a_later_waiter_is_not_called_before_an_earlier_one(patient: Invalidation) -> None:
-    """This also holds if the kernel was notified but the loop has not yet woken for the first caller."""
+    """The second waiter arrives after the kernel was notified, but before the first waiter was called."""
     notify, called = Holding(), []
     patient.put(notify)
     patient.when_told(lambda: called.append("first"))

@@ -86,7 +86,7 @@ async def test_the_creator_of_a_lock_holds_it(host: ReplicaDriver) -> None:
     held.renew(LOCK)
     host._tell(Changed(12, made, b"", "n2"))
     host._tell(Changed(13, made, b""))
-    held.renew(LOCK)  # the holder of a fetched lock is unknown here
+    held.renew(LOCK)  # the lock came from a resync, so this node does not know its holder
 
 
 async def test_renaming_a_lock_does_not_make_a_node_its_holder(host: ReplicaDriver) -> None:
@@ -100,7 +100,10 @@ async def test_renaming_a_lock_does_not_make_a_node_its_holder(host: ReplicaDriv
 async def test_a_repeated_renewal_of_the_previous_holder_does_not_affect_a_new_lock(
     host: ReplicaDriver,
 ) -> None:
-    """When a member joins, each node publishes its values again, with the time that they have left."""
+    """When a member joins, each node publishes its values again with their remaining lifetimes.
+
+    So a renewal by a lock's previous holder can arrive after another node has taken the lock.
+    """
     held = Locks(host)
     clock = Time(held)
     await host.transact([MakeDirectory(LOCK)], (), "", 5)
@@ -114,7 +117,10 @@ async def test_a_repeated_renewal_of_the_previous_holder_does_not_affect_a_new_l
     "away", [Status(False, False, "no quorum", frozenset({1})), Status(False, True, "paused", frozenset())]
 )
 async def test_a_node_that_was_cut_off_breaks_no_lock_early(host: ReplicaDriver, away: Status) -> None:
-    """Another node may have released the lock and taken it again. The tree then looks the same."""
+    """While this node was cut off, another node may have released a lock and taken it again.
+
+    The store's files look the same afterwards, so this node must wait for the lock's full lifetime again.
+    """
     await host.transact([MakeDirectory(LOCK)], (), "", 5)
     held = Locks(host)
     clock = Time(held)

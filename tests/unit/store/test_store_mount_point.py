@@ -1,4 +1,7 @@
-"""Tests protecting the folder beneath /etc/pve, as root and not. Writes to it would never reach the store."""
+"""Tests that the folder hidden by the /etc/pve mount is write-protected.
+
+Files written to this folder would never reach the store. Some of the tests need root.
+"""
 
 from __future__ import annotations
 

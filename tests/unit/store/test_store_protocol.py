@@ -224,7 +224,7 @@ def test_a_frames_bytes_are_those_of_this_wire_version() -> None:
 
 
 def test_checksums_are_those_of_this_wire_version() -> None:
-    """Members of all packages compare them."""
+    """The checksums must not change, because members compare them even if they run different releases."""
     assert checksum("a/b", None) == bytes.fromhex("e8a0a772e1763bdf7671093e2a1fec8d")
     assert checksum("a/b", File("a/b", b"text", 7, 1.5)) == bytes.fromhex("245bea15ff0f209b25e8a1cb53a30283")
 
@@ -410,7 +410,11 @@ def test_a_front_end_sees_the_key_of_its_own_node_alone(path: str, hidden: bool)
 
 
 def test_a_member_without_the_leaders_history_does_not_come_directly_from_the_new_view() -> None:
-    """Otherwise a write is lost: a node cut off during its transfer continues alone on the QDevice's vote."""
+    """A node is cut off while it still fetches the leader's changes for a new view.
+
+    It must not count as a member of that view. If it did, it could continue alone with the QDevice's vote,
+    and the missing changes would be lost.
+    """
     replica = Replica(2, "n2", "n2/1", Stored(view=View(3, {1: "n1", 2: "n2"}), last_view=3), Ballot(1, 3))
     replica.step(MembersChanged((1, 7), frozenset({(1, 10), (2, 20)}), 0.0))
     ahead = replace(state(1, View(6, {1: "n1"})), tag=TAG, last_view=4, version=64, root=b"r" * 16)
@@ -423,7 +427,7 @@ def test_a_member_without_the_leaders_history_does_not_come_directly_from_the_ne
 
 
 def two_with_a_device() -> Replica:
-    """Returns n2 in a started view of two nodes that both see the QDevice's vote."""
+    """Returns n2's replica in an active view of two nodes. Both nodes see the QDevice's vote."""
     stored = Stored(view=View(3, {1: "n1", 2: "n2"}), last_view=3)
     replica = Replica(2, "n2", "n2/1", stored, Ballot(1, 3, 1, True))
     replica._view_change._ballots = {1: Ballot(1, 3, 1, True), 2: Ballot(1, 3, 1, True)}
@@ -432,7 +436,11 @@ def two_with_a_device() -> Replica:
 
 
 def test_a_change_that_is_reported_twice_is_no_moment_without_quorum() -> None:
-    """Corosync reports it for the group and for the ring. The survivor must not wait for the dead node."""
+    """Corosync reports a node's failure twice, once for the process group and once for the ring.
+
+    The surviving node must not treat the second report as a loss of quorum, or it would wait for the dead
+    node.
+    """
     replica = two_with_a_device()
     replica.step(MembersChanged((2, 7), frozenset({(2, 20)}), 0.0))
     replica.step(MembersChanged((2, 8), frozenset({(2, 20)}), 0.0))

@@ -1,4 +1,4 @@
-"""Tests the errno of each change that the tree refuses, for instance because another node was first."""
+"""Tests the errno of each change that the store's tree refuses, such as after another node's change."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ from kvorum.store.tree import Tree, TreeConflict
 
 @pytest.fixture
 def small(monkeypatch: pytest.MonkeyPatch) -> Tree:
-    """A tree with a guest, a file, an empty and a full directory, and room for 100 bytes."""
+    """Returns a tree that is limited to 100 bytes.
+
+    It contains a guest's configuration, a file, an empty directory and a directory with a file.
+    """
     it = Tree()
     operations = [Write("nodes/a/qemu-server/1.conf", b"x"), Write("f", b"12345"), MakeDirectory("empty")]
     it.apply([*operations, Write("full/f", b"")], (), 1, 0.0)

@@ -41,7 +41,10 @@ from kvorum.store.protocol import (
 
 
 class Three:
-    """One replica in a writable view of n1, n2 and n3, with n1 as sequencer. The test plays the others."""
+    """One real replica in a writable view of n1, n2 and n3, with n1 as the sequencer.
+
+    The test supplies the messages of the other two members.
+    """
 
     def __init__(self, me: int = 1, reach: bytes = b"here") -> None:
         self.me = me
@@ -66,7 +69,7 @@ class Three:
         self.sent.clear()
 
     def met(self) -> Three:
-        """Delivers a message from each other member in this view, so that they get datagrams."""
+        """Deliver a message from each other member, so that the replica starts to send them datagrams."""
         for node in self.others:
             self.hear(node, messages.Ack(self.view, 0))
         return self
@@ -99,7 +102,7 @@ class Three:
         return [effect for effect in self.step(DatagramReceived(node, frame)) if isinstance(effect, Answer)]
 
     def all_have(self, place: int) -> list[Answer]:
-        """Delivers the other members' acknowledgements up to ``place``."""
+        """Deliver the other members' acknowledgements of all entries up to the position ``place``."""
         return [a for node in self.others for a in self.hear_datagram(node, messages.Ack(self.view, place))]
 
     def sync(self) -> list[Answer]:
@@ -174,7 +177,10 @@ def test_another_member_sends_its_changes_to_the_sequencer_and_applies_them_as_t
 
 
 def test_a_member_that_was_not_heard_in_this_view_gets_multicasts() -> None:
-    """The member may not have started the view yet. Only a multicast is sure to arrive after that start."""
+    """A member that has sent nothing in the current view may not have started the view yet.
+
+    A datagram could reach it too early. Only a multicast is sure to arrive after the view has started.
+    """
     three = Three()
     three.step(request(7, "a"))
     (ordered,) = three.sent
@@ -276,7 +282,10 @@ def test_a_datagram_in_an_unknown_version_is_ignored() -> None:
 
 
 def test_the_last_moment_together_is_known_also_where_nothing_was_written_and_all_lost_power() -> None:
-    """An administrator uses this time to decide whether to give up the other nodes' changes."""
+    """Even an idle replica regularly writes to disk when it last saw the other members.
+
+    An administrator uses this time to decide whether to discard the other nodes' changes.
+    """
     three = Three()
     met = three.replica.view.time
     hours = [met + 3600.0 * hour for hour in range(1, 50)]
@@ -415,7 +424,10 @@ def test_a_lease_is_answered_when_every_member_has_heard_of_it() -> None:
 
 
 def test_a_view_that_never_began_does_not_count_as_the_direct_predecessor() -> None:
-    """Another member may lack that view, and continue alone from the previous one (seed 22106)."""
+    """A node must not continue alone from a view that it wrote to disk but that never became active.
+
+    Another member may lack this view, and continue alone from the previous view (simulation seed 22106).
+    """
     three = Three()
     replica = Replica(1, "n1", "n1/life", Stored(), Ballot(1, 3, 1, True))
     three.replica, three.serial = replica, 0

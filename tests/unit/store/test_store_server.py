@@ -65,7 +65,10 @@ async def test_a_standalone_nodes_configuration_goes_with_it_into_its_cluster(tm
 
 
 async def test_a_node_that_leaves_the_list_while_it_is_off_leaves_the_membership(tmp_path: Path) -> None:
-    """The group does not change then. The only sign is that this node's Corosync runs the new list."""
+    """Removing an offline node from corosync.conf does not change the store's process group.
+
+    The only sign of the removal is that the local Corosync runs the new version of the file.
+    """
     config = tmp_path / "corosync.conf"
     node = "node {{\n name: n{0}\n nodeid: {0}\n ring0_addr: 10.0.0.{0}\n }}\n"
     text = "totem {{\n cluster_name: home\n config_version: {}\n}}\nnodelist {{\n {}}}\n"
@@ -136,7 +139,10 @@ class Time:
 
 @dataclass
 class ServerMessage:
-    """A server without a socket. Has its clock, and the bytes that it wrote to its only reader."""
+    """Wraps a server that has a fake clock, one fake client and no socket.
+
+    ``written`` records the bytes that the server sends to the client.
+    """
 
     server: Any
     clock: Time = field(default_factory=Time)

@@ -158,7 +158,7 @@ def test_a_round_that_takes_too_long_names_the_missing_members() -> None:
     assert "node id 4" in node.replica.status.reason and not node.replica.status.changing
 
 
-# The same with the real disk's thread
+# Tests with a real disk and its thread
 
 
 @pytest.fixture

@@ -38,7 +38,11 @@ async def test_a_value_expires_unless_it_is_published_again(
 
 
 async def test_a_value_repeated_for_a_new_member_does_not_replace_a_newer_one(tmp_path: Path) -> None:
-    """Corosync delivers a message that was sent while a ring formed only after the change of members."""
+    """A node publishes its values again when the members change, and must use the newest ones.
+
+    Its newest value may not have been delivered yet. If a message is sent while a new ring forms, Corosync
+    delivers it only after the change of members.
+    """
     async with running_store(Paths.under(tmp_path), node="n1", fuse=False, corosync=False) as host:
         await host.transact([], (), "", 5)
         host.publish("key", b"old", 60)

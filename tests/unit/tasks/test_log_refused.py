@@ -45,7 +45,10 @@ def runner(folder: Path, told: Told) -> TaskRunner:
 
 
 def refuse(folder: Path) -> Path:
-    """Makes every write below ``folder`` fail, also for root. Returns where its content was moved."""
+    """Make every write below ``folder`` fail, even for root, by replacing the folder with a file.
+
+    Returns the path to which the folder was moved.
+    """
     aside = folder.with_name("aside")
     folder.rename(aside)
     folder.write_text("a file where the folder was")

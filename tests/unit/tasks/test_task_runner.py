@@ -43,7 +43,10 @@ async def test_a_task_leaves_its_log_and_its_end(runner: TaskRunner, archive: Ar
 
 
 async def test_a_task_has_the_name_that_its_node_has_at_that_moment(archive: Archive) -> None:
-    """After ``pvecm leave``, former node names are no longer known."""
+    """A new task's id must contain the node's current name.
+
+    Former names are not enough, because a node forgets them after ``pvecm leave``.
+    """
     archive.prepare()
     node = "n3"
     runner = TaskRunner(lambda: node, archive)
@@ -273,7 +276,10 @@ async def test_a_tasks_start_and_end_are_noted_for_the_clusters_log(archive: Arc
 async def test_a_log_gets_one_end_whenever_the_daemon_was_killed(
     archive: Archive, before: str, status: str, lines: list[str]
 ) -> None:
-    """If the daemon dies after the last log line but before the index, the log's end status counts."""
+    """The daemon may die after it wrote a task's final log line, but before it updated the task index.
+
+    The status in that line then counts. A log without a final line gets an error as its final line.
+    """
     upid = Upid("n1", 1, 1 << 16, 1, "x", "", "root@pam")
     archive.prepare()
     archive.log_file(upid).write_text(before)

@@ -35,7 +35,7 @@ MEMBERS = tuple(Member(n.name, n.nodeid, n.addresses[0], True) for n in (N1, N3)
 
 
 class DaemonEnds(BaseException):
-    """pvedaemon dies here."""
+    """Simulates the death of pvedaemon at the point where it is raised."""
 
 
 class PlayedHost(Host):

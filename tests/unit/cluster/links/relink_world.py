@@ -1,4 +1,4 @@
-"""Simulates a cluster of three whose Corosync connects over every link with usable addresses."""
+"""Simulates a cluster of three nodes. Corosync connects them over every link whose addresses are usable."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def configuration(links: int = 2) -> Configuration:
 
 
 class PowerCut(BaseException):
-    """The node that makes the change loses power here."""
+    """Simulates a power cut on the node that changes the link."""
 
 
 class Disk(MemoryStore):
@@ -57,7 +57,7 @@ class Disk(MemoryStore):
 
 
 class World(Peers):
-    """The cluster as seen from the node that makes the change."""
+    """The simulated cluster, as seen from the node that changes the link."""
 
     def __init__(self) -> None:
         self.store = Disk("n1")
@@ -72,7 +72,7 @@ class World(Peers):
         self.online: Sequence[str] = NODES
         self.expected = 99
         self.answering: set[str] = set()
-        """Addresses at which a node answers that is not a member."""
+        """Addresses at which a node answers although it is not a member."""
 
     async def begin(self, links: int = 2, online: Sequence[str] = NODES, text: str = "") -> None:
         await self.store.write("corosync.conf", text or configuration(links).text)
@@ -104,7 +104,7 @@ class World(Peers):
         return Configuration.read(file.text)
 
     def relinker(self) -> Relinker:
-        """Returns a new ``Relinker``, as a daemon has after a power cut."""
+        """Returns a new ``Relinker``, like the one that a daemon creates after a power cut."""
         return Relinker(self.store, self, self.followed, connect_s=0.0, expect=self.expect, reach=self.reach)
 
     async def reach(self, store: Store, own: str, others: Mapping[str, str]) -> list[str]:

@@ -1,4 +1,4 @@
-"""Tests that a link change is split into versions that Corosync can apply."""
+"""Tests that a link change is split into versions of corosync.conf that Corosync can apply."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ NEW = {"n1": "10.2.0.1", "n2": "10.2.0.2", "n3": "10.2.0.3"}
 
 
 def way(now: Configuration, change: Change) -> list[Configuration]:
-    """Returns all versions that the change goes through."""
+    """Returns the successive versions of corosync.conf that carry out the change."""
     versions = []
     while (new := change.next_version(now)) is not None:
         versions.append(new)
@@ -78,7 +78,7 @@ def test_a_change_is_kept_as_text() -> None:
 
 
 def test_a_record_of_version_0_1_0_is_read() -> None:
-    """A node with that version may have begun the change and then gone offline."""
+    """A node that runs Kvorum 0.1.0 may have begun a link change and then gone offline."""
     text = (
         '{"node": "n1", "link": 0, "before": {"n1": "10.0.0.1", "n2": "10.0.0.2"}, '
         '"after": {"n1": "10.0.0.1", "n2": "10.0.0.22"}, "before_options": {"knet_link_priority": "1"}, '

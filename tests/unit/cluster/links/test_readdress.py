@@ -1,4 +1,8 @@
-"""Tests changing a node's address on link 0: the node leaves and returns, or the change is undone."""
+"""Tests changing a node's address on link 0.
+
+The node is removed from corosync.conf and added again with its new address. If it does not reconnect, the
+change is undone.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +33,10 @@ TWO = OLD.without_node("n2")
 
 
 def holds(world: World, old: Configuration = OLD) -> None:
-    """Checks that no version changed an address in place, or lost other settings of a node."""
+    """Check that no version of corosync.conf changed a node's address or other settings in place.
+
+    Also check that the version numbers increase, and that only n3 was ever removed.
+    """
     for before, after in itertools.pairwise([old, *world.store.versions]):
         if before.text == after.text:
             continue
@@ -99,7 +106,10 @@ async def test_power_cut_at_any_moment_the_node_has_one_address_or_the_other(old
 
 @pytest.mark.parametrize("old", [OLD, TWO], ids=["three", "two"])
 async def test_a_node_that_does_not_come_back_has_its_former_address_again(old: Configuration) -> None:
-    """In a cluster of two, the remaining node loses quorum, and expects only the votes that it had alone."""
+    """In a cluster of two, the remaining node loses quorum when the other node does not return.
+
+    To undo the change, the remaining node lowers the expected votes to its own votes.
+    """
     world = World()
     await world.begin(text=old.text)
     world.unusable.add(NEW_ADDRESS)
@@ -181,7 +191,10 @@ async def test_a_node_that_is_removed_is_not_listed_again(world: World) -> None:
 
 @pytest.mark.parametrize("force", [False, True])
 async def test_a_node_that_has_its_new_address_already_can_be_given_it(force: bool) -> None:
-    """It is no longer a member, because the others use its old address. It fetches the new version itself."""
+    """Node n3 already has its new address, and is offline because the other nodes use the old one.
+
+    After the change, n3 fetches the new corosync.conf by itself.
+    """
     world = World()
     await world.begin(online=("n1", "n2"))
     listed = world.now.node("n3")

@@ -24,7 +24,10 @@ CHANGES = {
 
 
 def holds(world: World) -> None:
-    """Checks that versions increase, and that none changed an address in place or removed link 0."""
+    """Check that the versions of corosync.conf increase.
+
+    Also check that no version changed an address in place or removed link 0.
+    """
     versions = [OLD, *world.store.versions]
     for old, new in itertools.pairwise(versions):
         assert 0 in new.links
@@ -160,7 +163,7 @@ async def test_the_next_node_finishes_the_change_of_an_offline_node(world: World
 
 
 async def test_a_conflict_before_anything_was_written_takes_nothing_back(world: World) -> None:
-    """Another node wrote its change a moment earlier, and this node must not undo that one."""
+    """Another node began a link change a moment earlier. This node must fail without undoing that change."""
     theirs = UnderWay(CHANGES["add"], "n2").text()
     original = type(world.store).transact
 

@@ -33,11 +33,14 @@ HERE = (
 
 
 class DaemonEnds(BaseException):
-    """pvedaemon dies here."""
+    """Simulates the death of pvedaemon at the point where it is raised."""
 
 
 class World(Peers):
-    """Two nodes, a QDevice host and Corosync. Step ``at`` fails, and kills the daemon if ``dies`` is set."""
+    """Simulates two nodes, a QDevice host and Corosync.
+
+    The step named in ``at`` fails. If ``dies`` is set, the daemon dies at that step instead.
+    """
 
     def __init__(self, path: Path) -> None:
         self.store = MemoryStore("n1")
@@ -165,7 +168,10 @@ async def test_a_daemon_that_dies_in_a_setup_undoes_it_when_it_is_back(world: Wo
 
 
 def loses_quorum_at(world: World, step: str, log: list[str]) -> Callable[[str], None]:
-    """Returns a log callback that removes quorum at a step, and restores it when the change waits for it."""
+    """Returns a log callback that makes the cluster lose quorum when ``step`` is logged.
+
+    Quorum returns when the task logs that it is waiting for quorum.
+    """
     here = world.store.membership
 
     def heard(line: str) -> None:

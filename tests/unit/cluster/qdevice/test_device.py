@@ -71,7 +71,10 @@ def test_a_command_that_a_node_cannot_run_is_reported(tmp_path: Path) -> None:
 
 
 def test_the_timeouts_fit_together() -> None:
-    """QNetd drops a silent node after 1.5 heartbeats of 0.8 timeouts each. Corosync must wait that long."""
+    """Corosync's ``sync_timeout`` must be longer than QNetd needs to detect a dead node.
+
+    The heartbeat interval is 2 s (0.8 * ``timeout``). QNetd waits for 1.5 intervals, which is 3 s.
+    """
     text = with_device(cluster(2), Device("10.0.0.9", "ffsplit", 1)).text
     assert "timeout: 2500" in text and "sync_timeout: 5000" in text
     assert 1.5 * 0.8 * 2500 < 5000

@@ -1,4 +1,7 @@
-"""Tests detecting a QDevice that is a guest of the cluster, from guest configurations and kernel data."""
+"""Tests detecting that the QDevice's host is one of the cluster's own guests.
+
+The detection uses the guests' configurations and the kernel's ARP table.
+"""
 
 from __future__ import annotations
 

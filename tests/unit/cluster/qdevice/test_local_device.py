@@ -13,7 +13,10 @@ BUNDLE = Bundle(authority=b"authority", pair=b"pair")
 
 
 def device_in(root: Path, *, failing: str = "") -> LocalDevice:
-    """Returns a device whose certutil fails after the step ``failing``: ``-i`` or ``-m``."""
+    """Returns a device with a fake certutil.
+
+    If certutil is called with the option ``failing`` (``-i`` or ``-m``), it writes its files and then fails.
+    """
     certutil = root / "certutil"
     device = LocalDevice(Paths.under(root), certutil)
     certutil.write_text(

@@ -45,11 +45,11 @@ GUEST = "nodes/{}/qemu-server/100.conf"
 
 
 class PowerCut(BaseException):
-    """The node loses power here."""
+    """Simulates a power cut at the point where it is raised."""
 
 
 class Disk(MemoryStore):
-    """This node's copy of the store. It is stale while the node's Corosync is expelled."""
+    """This node's copy of the store. While the node has no quorum, it returns the old corosync.conf."""
 
     def __init__(self, world: World) -> None:
         super().__init__("n3")
@@ -148,7 +148,7 @@ class World(Peers):
         self.moments = 0
 
     def what(self) -> Renaming:
-        """Returns a new ``Renaming``, as a daemon has after a power cut."""
+        """Returns a new ``Renaming``, like the one that a daemon creates after a power cut."""
         host = PlayedHost(self.store, self.paths)
         host.world = self
         local = PlayedName(self.paths, host, self.etc)
@@ -156,7 +156,10 @@ class World(Peers):
         return Renaming(cluster_on(self.store, self.paths, host), local, self)
 
     def start_store(self) -> None:
-        """Starts the store under the listed name. It joins if Corosync has the cluster's version."""
+        """Start the store under the node name that the local corosync.conf lists.
+
+        The store has quorum only if the local file has the same version as the cluster's file.
+        """
         here = Configuration.read((self.paths.corosync / "corosync.conf").read_text())
         file = MemoryStore.read(self.store, "corosync.conf")
         assert file is not None

@@ -49,7 +49,7 @@ class Clock:
 
 @pytest.fixture
 async def two(ctx: Context, tmp_path: Path) -> AsyncIterator[tuple[Context, Clock]]:
-    """Yields n1's context, and a second node that answers at 127.0.0.1 with a cluster certificate."""
+    """Yields n1's context and n2's fake clock. n2 answers at 127.0.0.1 with a certificate of the cluster."""
     store = ctx.store
     store.set_membership(Membership("home", (N1, N2), quorate=True, version=2, config_version=1))
     authority, key = store.read(CA), store.read(CA_KEY)
