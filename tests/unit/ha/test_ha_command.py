@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 
+import pytest
 from click.testing import CliRunner
 
 from kvorum.ha.simulate import command
@@ -29,3 +30,11 @@ def test_each_option_reaches_the_simulated_cluster(monkeypatch) -> None:
     for option in ("--qdevice", "--fence-agents", "--replicas"):
         CliRunner().invoke(ha, ["simulate", "--faults", "random", option])
     assert shapes == [Shape(3, 6, device=True), Shape(3, 6, agents=True), Shape(3, 6, replicas=True)]
+
+
+@pytest.mark.parametrize("option", ["--qdevice", "--fence-agents", "--replicas"])
+@pytest.mark.parametrize("nodes", ["1", "2"])
+def test_each_option_works_in_the_smallest_clusters(nodes: str, option: str) -> None:
+    words = ["simulate", "--faults", "random", "--hours", "0.02", "--nodes", nodes, option]
+    found = CliRunner().invoke(ha, words, catch_exceptions=False)
+    assert json.loads(found.output.splitlines()[-1])["kind"] == "final"

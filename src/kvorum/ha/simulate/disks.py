@@ -39,8 +39,9 @@ class Disks:
         """
         self._copies: dict[tuple[str, str], Copy] = {}
         names = list(world.hosts)
+        replicas = min(1 + (len(names) > 3), len(names) - 1)
         self._targets = {
-            sid: set(world.chance.sample([name for name in names if name != home.node], 1 + (len(names) > 3)))
+            sid: set(world.chance.sample([name for name in names if name != home.node], replicas))
             for sid, home in homes
         }
 
