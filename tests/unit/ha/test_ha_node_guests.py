@@ -17,6 +17,7 @@ from kvorum.guests.qemu.host_resources import PlainHostResources
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.ha.daemons.node_guests import NodeGuests
 from kvorum.interface import Peers, Services
+from kvorum.replication.runner import Runner
 from kvorum.storage import Storages
 from kvorum.store.memory import MemoryStore
 
@@ -61,3 +62,14 @@ async def test_a_guest_is_busy_during_an_operation_but_not_by_a_stale_lock(tmp_p
     async with holds.hold(100, "", "", "root@pam"):
         assert guests.busy(100) and not guests.busy(101)
     assert not guests.busy(100)
+
+
+@pytest.mark.parametrize("status", [{}, {"pid": 1}])
+async def test_the_last_replication_asks_for_one_run_even_during_another(status: dict[str, int]) -> None:
+    store, services = MemoryStore("n1"), Services()
+    await store.write("replication.cfg", "local: 100-0\n\ttarget n2\n\nlocal: 101-0\n\ttarget n2\n")
+    runner = Mock(run=AsyncMock(), status=lambda id: status)
+    services.add(GuestManager, Mock(store=store))
+    services.add(Runner, runner)
+    await NodeGuests(services).replicate(100, Lines())
+    assert [call.args[0] for call in runner.run.await_args_list] == ["100-0"]

@@ -78,9 +78,6 @@ class NodeGuests:
                 continue
             try:
                 async with asyncio.timeout(REPLICATE_S):
-                    if "pid" in runner.status(job.id):
-                        # The run in progress began before the guest was off, so its data is outdated.
-                        await runner.run(job.id, log.line)
                     await runner.run(job.id, log.line)
             except (KvorumError, TimeoutError) as error:
                 log.warn(f"The replica of VM {vmid} on node '{job.target}' is not up to date: {error}")
