@@ -523,3 +523,21 @@ async def test_the_reason_of_the_end_is_known_although_the_signal_reached_system
     program.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     assert await leaving.why_we_end() is why
+
+
+@pytest.mark.parametrize(
+    ("name", "kind"), [("watchdog", "first"), ("watchdog1", "second"), ("link", "second"), ("watchdog2", "")]
+)
+def test_a_watchdog_is_named_after_its_own_driver(
+    tmp_path: Path, monkeypatch: Patch, name: str, kind: str
+) -> None:
+    for number, identity in enumerate(["first", "second"]):
+        (tmp_path / f"class/watchdog{number}").mkdir(parents=True)
+        (tmp_path / f"class/watchdog{number}/identity").write_text(f"{identity}\n")
+    (tmp_path / "link").symlink_to("watchdog1")
+    (tmp_path / name).touch()
+    monkeypatch.setattr(watchdog, "_CLASS", tmp_path / "class")
+    monkeypatch.setattr(watchdog.fcntl, "ioctl", Mock())
+    device = watchdog.open_watchdog(str(tmp_path / name), 5)
+    device.close()
+    assert device.kind == (kind or str(tmp_path / name))

@@ -26,7 +26,7 @@ DEVICE = "/dev/watchdog"
 _SETTIMEOUT = 0xC0045706
 """The ioctl WDIOC_SETTIMEOUT, or _IOWR('W', 6, int). The driver writes back the timeout that it has set."""
 _MAGIC_CLOSE = b"V"
-_MODULE_NAME = Path("/sys/class/watchdog/watchdog0/identity")
+_CLASS = Path("/sys/class/watchdog")
 
 
 class Watchdog(ABC):
@@ -93,7 +93,9 @@ class _Device(Watchdog):
             os.write(self._descriptor, _MAGIC_CLOSE)
             os.close(self._descriptor)
             raise
-        self.kind = _MODULE_NAME.read_text().strip() if _MODULE_NAME.exists() else path
+        name = Path(path).resolve().name
+        identity = _CLASS / ("watchdog0" if name == "watchdog" else name) / "identity"
+        self.kind = identity.read_text().strip() if identity.exists() else path
 
     def shorten(self, seconds: int) -> None:
         timeout = array.array("i", [seconds])
