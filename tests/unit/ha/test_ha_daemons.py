@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from msgspec import structs
@@ -19,11 +19,13 @@ from kvorum.core.errors import KvorumError, NoQuorum
 from kvorum.core.paths import Paths
 from kvorum.ha import status_file
 from kvorum.ha.agent import Leaving
+from kvorum.ha.ballots import Ballot
 from kvorum.ha.changes import give, read_status
 from kvorum.ha.daemons import agent as agent_module
 from kvorum.ha.daemons import disk_check, leaving, life, watchdog, wire
 from kvorum.ha.daemons import lrm as lrm_module
 from kvorum.ha.daemons.agent import GuestAgent
+from kvorum.ha.daemons.cluster import Cluster
 from kvorum.ha.daemons.crm import Crm
 from kvorum.ha.daemons.link import SOCKET
 from kvorum.ha.daemons.lrm import Lrm, listening
@@ -541,3 +543,15 @@ def test_a_watchdog_is_named_after_its_own_driver(
     device = watchdog.open_watchdog(str(tmp_path / name), 5)
     device.close()
     assert device.kind == (kind or str(tmp_path / name))
+
+
+async def test_a_missing_key_does_not_allow_short_times_with_a_quorum_device(
+    world: World, monkeypatch: Patch
+) -> None:
+    monkeypatch.setattr(lrm_module, "read_cluster", lambda store: Cluster(Ballot(1, {"n1": 2}, 1)))
+    monkeypatch.setattr(lrm_module, "read_key", AsyncMock(side_effect=NoQuorum("no quorum")))
+    await world.store.write("datacenter.cfg", "ha: timing=fast\n")
+    await world.configure("vm: 100\n")
+    async with world.lrm_running() as lrm:
+        await until(lambda: "n1" in world.store.published(lrm_module.BEAT))
+        assert "quorum device" in lrm._why_slow

@@ -82,6 +82,8 @@ class Lrm:
         self._needed = self._runs = self._run.needed
         self._frozen, self._final, self._version = False, True, 0
         self._cluster: Cluster | None = None
+        self._connected = False
+        """Whether the heartbeat sockets are set up for ``_cluster``."""
         self._kept: tuple[Ballot, ...] = ()
         self._liveness: Liveness | None = None
         self._datagrams = Datagrams(self._receive)
@@ -247,8 +249,8 @@ class Lrm:
             self._kept = kept
             for link in self._managers:
                 link.send(Counting(kept))
-        if cluster != self._cluster:
-            self._cluster = cluster
+        if cluster != self._cluster or not self._connected:
+            self._cluster, self._connected = cluster, False
             await self._connect(cluster)
         return self._liveness
 
@@ -261,9 +263,9 @@ class Lrm:
             key = await read_key(self._store)
         except KvorumError as error:
             log.warning("heartbeats are only sent through the store: %s", error)
-            self._cluster = None  # try again in the next second
             return
         self._datagrams.open(key, {own for own, _ in self._routes})
+        self._connected = True
 
     def _receive(self, data: bytes) -> None:
         if self._liveness is None or data in self._received:
