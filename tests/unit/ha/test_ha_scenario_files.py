@@ -10,6 +10,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from kvorum.ha.simulate.command import ha
+from kvorum.ha.simulate.commands import WORDS
 
 GOOD: dict[str, Any] = {
     "nodes": {"n1": {"power": "on", "network": "on"}},
@@ -71,3 +72,15 @@ def test_a_wrong_part_is_named(tmp_path: Path, change: dict[str, object], words:
     found = simulate(tmp_path / "file", json.dumps(GOOD | change).encode())
     assert found.exit_code == 1 and words in found.stderr
     assert (found.stdout, len(found.stderr.splitlines())) == ("", 1)
+
+
+@pytest.mark.parametrize("op", [op for op, words in WORDS.items() if "service" in words])
+@pytest.mark.parametrize("service", ["vm:100", "vm:9"])
+@pytest.mark.parametrize("state", ["started", "enabled"])
+def test_a_command_for_a_resource_runs_or_is_refused(
+    tmp_path: Path, op: str, service: str, state: str
+) -> None:
+    command = {"op": op, "service": service, "state": state, "node": "n1", "target": "n1", "timeout": 0}
+    scenario = GOOD | {"cmdlist": [[command | {"stats": []}]]}
+    found = simulate(tmp_path / "file", json.dumps(scenario).encode())
+    assert found.exception is None or f"there is no resource '{service}'" in found.stderr

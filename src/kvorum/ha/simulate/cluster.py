@@ -270,7 +270,8 @@ class Cluster:
         self._orders.append(parse_order(line))
 
     def _request(self, service: str, state: str) -> None:
-        self._resources[service] = replace(self._resources[service], request=Request(state))
+        request = Request.STARTED if state == "enabled" else Request(state)
+        self._resources[service] = replace(self._resources[service], request=request)
 
     def _add(self, service: str, node: str, state: str = "started", running: int = 0) -> None:
         size = self._scenario.sizes.get(service, GUEST_SIZE)

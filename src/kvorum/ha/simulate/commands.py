@@ -35,7 +35,7 @@ WORDS: Mapping[str, Mapping[str, str | Collection[str]]] = {
     "service_delete": _SERVICE,
     "service_lock": {"service": "service", "lock?": ()},
     "service_unlock": _SERVICE,
-    "service_manual_migrate": _MOVE,
+    "service_manual_migrate": {"service": "service", "target": "node"},
     "service_set_static_stats": _STATS,
     "service_set_dynamic_stats": _STATS,
     "delay": {"seconds": "number"},
