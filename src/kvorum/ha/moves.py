@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from kvorum.ha.changes import give, read, read_status
-from kvorum.ha.model import ManagerStatus, Move
+from kvorum.ha.model import ManagerStatus, Move, State
 from kvorum.ha.orders import ResourceOrder
 from kvorum.ha.rules import Constraints
 from kvorum.store import Store
@@ -30,12 +30,17 @@ class Affected:
 
 
 def company(sid: str, target: str, rules: Constraints, record: ManagerStatus) -> Affected:
-    """Returns which resources block a move of ``sid`` to ``target``, and which must move along."""
+    """Returns which resources block a move of ``sid`` to ``target``, and which must move along.
+
+    A stopped resource blocks no move. The manager separates the two resources when it starts.
+    """
     statuses = record.resources
     there = [
         other
         for other in sorted(rules.apart.get(sid, ()))
-        if other in statuses and target in (statuses[other].node, statuses[other].target)
+        if other in statuses
+        and statuses[other].state is not State.STOPPED
+        and target in (statuses[other].node, statuses[other].target)
     ]
     along = sorted(set(rules.together.get(sid, ())) & statuses.keys() - {sid})
     return Affected(sid, target, tuple(there), tuple(along))

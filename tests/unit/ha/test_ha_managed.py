@@ -188,3 +188,15 @@ async def test_a_rollback_with_memory_does_not_start_a_managed_guest(
         await snapshots.rollback(ctx, wanted)
     await store.write("ha/resources.cfg", "vm: 100\n\tstate ignored\n")
     assert (await snapshots.rollback(ctx, wanted)).type == "qmrollback"
+
+
+async def test_a_stopped_guest_does_not_keep_another_one_off_its_node(store: MemoryStore) -> None:
+    await store.write(
+        "ha/rules.cfg", "resource-affinity: a\n\tresources vm:100,vm:102\n\taffinity negative\n"
+    )
+    record = {"service_status": {"vm:102": {"state": "stopped", "node": "n2"}}}
+    await store.write("ha/manager_status", json.dumps(record))
+    work = ManagedGuests(store).work(Wanted("migrate", 100, "root@pam", target="n2"))
+    assert work is not None
+    await work.run(Lines())
+    assert text(store, "ha/crm_commands") == "migrate vm:100 n2\n"
