@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import os
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -22,7 +24,7 @@ from kvorum.ha.agent import Leaving
 from kvorum.ha.ballots import Ballot
 from kvorum.ha.changes import give, read_status
 from kvorum.ha.daemons import agent as agent_module
-from kvorum.ha.daemons import disk_check, leaving, life, watchdog, wire
+from kvorum.ha.daemons import datagrams, disk_check, leaving, life, watchdog, wire
 from kvorum.ha.daemons import lrm as lrm_module
 from kvorum.ha.daemons.agent import GuestAgent
 from kvorum.ha.daemons.cluster import Cluster
@@ -555,3 +557,50 @@ async def test_a_missing_key_does_not_allow_short_times_with_a_quorum_device(
     async with world.lrm_running() as lrm:
         await until(lambda: "n1" in world.store.published(lrm_module.BEAT))
         assert "quorum device" in lrm._why_slow
+
+
+@pytest.mark.parametrize("late", ["address", "own", "other", "key"])
+async def test_a_link_that_becomes_usable_late_carries_heartbeats(
+    world: World, monkeypatch: Patch, late: str
+) -> None:
+    tries, usable = Counter[str](), asyncio.Event()
+
+    async def answers(what: str) -> bool:
+        """Fail at first. Hang in the second try, as a name server can."""
+        tries[what] += 1
+        if what == late and tries[what] > 1:
+            await usable.wait()
+        return what != late or usable.is_set()
+
+    async def numeric(host: str) -> str:
+        return host if await answers(host) else ""
+
+    async def key(store: Store) -> bytes:
+        if not await answers("key"):
+            raise NoQuorum("no quorum")
+        return bytes(32)
+
+    def bound(address: str) -> Mock:
+        tries["address"] += 1
+        if late == "address" and not usable.is_set():
+            raise OSError(errno.EADDRNOTAVAIL, "Cannot assign requested address")
+        return link
+
+    silent, writer = os.pipe()
+    link = Mock(**{"fileno.return_value": silent})
+    cluster = Cluster(Ballot(1, {"n1": 2, "n2": 1}), {"n1": {0: "own"}, "n2": {0: "other"}})
+    monkeypatch.setattr(lrm_module, "read_cluster", lambda store: cluster)
+    monkeypatch.setattr(lrm_module, "_numeric", numeric)
+    monkeypatch.setattr(lrm_module, "read_key", key)
+    monkeypatch.setattr(datagrams, "_listening", bound)
+    await world.configure("vm: 100\n")
+    async with world.lrm_running():
+        await until(lambda: tries[late] > 1)
+        for _ in range(2):  # the heartbeats through the store go on meanwhile
+            beat = world.store.published(lrm_module.BEAT).get("n1")
+            await until(lambda beat=beat: world.store.published(lrm_module.BEAT).get("n1") != beat)
+        usable.set()
+        await until(lambda: link.sendto.called)
+    assert link.sendto.call_args.args[1] == ("other", datagrams.PORT)
+    os.close(silent)
+    os.close(writer)

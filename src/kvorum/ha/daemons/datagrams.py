@@ -35,8 +35,11 @@ class Datagrams:
         self._cipher: AESGCM | None = None
         self._key = b""
 
-    def open(self, key: bytes, addresses: Iterable[str]) -> None:
-        """Listen on these local addresses, and close all other sockets. Unusable addresses are skipped."""
+    def open(self, key: bytes, addresses: Iterable[str]) -> bool:
+        """Listen on these local addresses, and close all other sockets.
+
+        Unusable addresses are skipped. Returns whether all addresses were usable.
+        """
         if key != self._key:
             self._key, self._cipher = key, AESGCM(key)
         wanted = set(addresses)
@@ -49,6 +52,7 @@ class Datagrams:
                 log.debug("can't receive heartbeats at %s: %s", address, error)
                 continue
             asyncio.get_running_loop().add_reader(self._sockets[address].fileno(), self._readable, address)
+        return wanted == self._sockets.keys()
 
     def close(self) -> None:
         """Close all sockets."""

@@ -83,10 +83,12 @@ class Lrm:
         self._frozen, self._final, self._version = False, True, 0
         self._cluster: Cluster | None = None
         self._connected = False
-        """Whether the heartbeat sockets are set up for ``_cluster``."""
+        """Whether the heartbeat sockets and routes of all links in ``_cluster`` are set up."""
         self._kept: tuple[Ballot, ...] = ()
         self._liveness: Liveness | None = None
         self._datagrams = Datagrams(self._receive)
+        self._addresses: dict[str, str] = {}
+        """The IP address of each host name in ``_cluster``. Empty if the lookup has failed so far."""
         self._routes: list[tuple[str, str]] = []
         self._links: set[Link] = set()
         self._managers: set[Link] = set()
@@ -217,6 +219,7 @@ class Lrm:
         """Stop the heartbeats and disarm the watchdog, because no guest of the cluster is under HA."""
         if self._liveness is not None:
             self._liveness, self._cluster = None, None
+            self._stop_connecting()
             self._datagrams.close()
             # Heartbeat numbers restart at 1, so the CRMs need a new start number to accept them as new.
             self._run = life.begin(self._paths.state, self._paths.run)
@@ -249,23 +252,32 @@ class Lrm:
             self._kept = kept
             for link in self._managers:
                 link.send(Counting(kept))
-        if cluster != self._cluster or not self._connected:
-            self._cluster, self._connected = cluster, False
+        if cluster != self._cluster:
+            self._stop_connecting()
+            self._cluster, self._connected, self._addresses = cluster, False, {}
             await self._connect(cluster)
+        elif not self._connected:  # in the background, because a slow name server would delay the heartbeats
+            self._later("connect", lambda: self._connect(cluster))
         return self._liveness
 
     async def _connect(self, cluster: Cluster) -> None:
-        routes = [
-            (await _numeric(own), await _numeric(other)) for own, other in cluster.routes(self._store.node)
-        ]
+        """Look up the addresses and open the sockets that are still missing."""
+        named = cluster.routes(self._store.node)
+        for host in {host for route in named for host in route}:
+            self._addresses[host] = self._addresses.get(host) or await _numeric(host)
+        routes = [(self._addresses[own], self._addresses[other]) for own, other in named]
         self._routes = [(own, other) for own, other in routes if own and other]
         try:
             key = await read_key(self._store)
         except KvorumError as error:
             log.warning("heartbeats are only sent through the store: %s", error)
             return
-        self._datagrams.open(key, {own for own, _ in self._routes})
-        self._connected = True
+        listens = self._datagrams.open(key, {own for own, _ in self._routes})
+        self._connected = listens and self._routes == routes
+
+    def _stop_connecting(self) -> None:
+        if (task := self._background.pop("connect", None)) is not None:
+            task.cancel()
 
     def _receive(self, data: bytes) -> None:
         if self._liveness is None or data in self._received:
