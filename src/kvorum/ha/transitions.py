@@ -180,6 +180,8 @@ def _request_stop(round: Round, sid: str, status: Status) -> None:
             round.change(sid, State.ERROR)
         case _ if round.lost(status.node):
             round.change(sid, State.FENCE)
+        case _ if status.order == Stop(0) and status.timeout != 0:  # ``qm stop`` during a shutdown
+            round.change(sid, State.REQUEST_STOP, timeout=0)
 
 
 def _stopped(round: Round, sid: str, status: Status) -> None:

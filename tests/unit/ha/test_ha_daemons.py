@@ -33,8 +33,8 @@ from kvorum.ha.daemons.link import SOCKET
 from kvorum.ha.daemons.lrm import Lrm, listening
 from kvorum.ha.heartbeat import Incarnation
 from kvorum.ha.lease import Lease
-from kvorum.ha.model import Disarm, ManagerStatus, Mode, State
-from kvorum.ha.orders import ArmOrder, MaintenanceOrder
+from kvorum.ha.model import Disarm, ManagerStatus, Mode, State, Stop
+from kvorum.ha.orders import ArmOrder, MaintenanceOrder, ResourceOrder
 from kvorum.ha.reports import lrm_reports
 from kvorum.ha.timing import Timing
 from kvorum.interface import TaskLog
@@ -604,3 +604,35 @@ async def test_a_link_that_becomes_usable_late_carries_heartbeats(
     assert link.sendto.call_args.args[1] == ("other", datagrams.PORT)
     os.close(silent)
     os.close(writer)
+
+
+@pytest.mark.parametrize("timeout", [None, 3600])
+async def test_a_stop_cuts_a_hanging_shutdown_short(
+    world: World, monkeypatch: Patch, timeout: int | None
+) -> None:
+    asked: list[int | None] = []
+
+    async def deaf(vmid: int, timeout: int | None, log: TaskLog) -> None:
+        assert not world.guests.held
+        asked.append(timeout)
+        if timeout == 0:
+            world.guests.change(vmid, False)
+            return
+        world.guests.held = True
+        try:
+            await asyncio.Event().wait()
+        finally:
+            world.guests.held = False
+
+    monkeypatch.setattr(world.guests, "stop", deaf)
+    async with world.running():
+        await world.configure("vm: 100\n")
+        await until(lambda: world.guests.on == {100})
+        if timeout is None:
+            await world.configure("vm: 100\n\tstate stopped\n")
+        else:
+            await give(world.store, ResourceOrder("vm:100", Stop(timeout)), who="root@pam")
+        await until(lambda: asked != [])
+        await give(world.store, ResourceOrder("vm:100", Stop(0)), who="root@pam")
+        await until(lambda: world.state() is State.STOPPED)
+    assert (asked, world.guests.on) == ([timeout, 0], set())

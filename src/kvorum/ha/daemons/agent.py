@@ -18,6 +18,7 @@ import msgspec
 import psutil
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.waiting import until_first
 from kvorum.ha import agent as decisions
 from kvorum.ha import reports
 from kvorum.ha.agent import Action, Agent, Job
@@ -94,6 +95,8 @@ class GuestAgent:
         """The latest version of ha/manager_status that the store has confirmed as committed."""
         self._confirming: asyncio.Task[None] | None = None
         self._jobs: dict[str, asyncio.Task[None]] = {}
+        self._shutdowns: dict[str, asyncio.Event] = {}
+        """Maps each guest that is shutting down to an event that cuts the shutdown short."""
         self._retry_at: dict[str, float] = {}
         self._changed = asyncio.Event()
         self._reported: tuple[float, object] = (0.0, None)
@@ -204,7 +207,12 @@ class GuestAgent:
         return time.monotonic() < self._grant.until and self._version <= self._grant.version
 
     def _begin(self, job: Job, resources: Mapping[str, Resource]) -> None:
-        """Start a task for a job, unless the guest already has a running job or the job has to wait."""
+        """Start a task for a job, unless the guest already has a running job or the job has to wait.
+
+        An order to stop a guest at once cuts the guest's running shutdown short.
+        """
+        if job.uid and job.timeout == 0 and job.sid in self._shutdowns:
+            self._shutdowns[job.sid].set()
         if job.sid in self._jobs or job.sid in self._retry_at:
             return
         if self._gives_way(job):
@@ -245,7 +253,7 @@ class GuestAgent:
             await guests.start(vmid, log)
 
         async def stop(log: TaskLog) -> None:
-            await guests.stop(vmid, job.timeout, log)
+            await self._stop(job, log)
             if self._agent.leaving is not None and self._agent.mode is Mode.SHUTDOWN:
                 await guests.replicate(vmid, log)  # so that its next node has its latest data
 
@@ -266,6 +274,22 @@ class GuestAgent:
                 return Work("qmigrate", str(vmid), migrate)
             case Action.RELOCATE:
                 return Work("qmigrate", str(vmid), relocate)
+
+    async def _stop(self, job: Job, log: TaskLog) -> None:
+        """Stop a guest within the job's timeout, or at once if ``_begin`` cuts the shutdown short."""
+        vmid = vmid_of(job.sid)
+        if job.timeout != 0:
+            cut_short = self._shutdowns[job.sid] = asyncio.Event()
+            self._changed.set()  # an order to stop at once may have arrived since the job began
+            shutdown = asyncio.create_task(self._guests.stop(vmid, job.timeout, log))
+            try:
+                if shutdown in await until_first(shutdown, asyncio.create_task(cut_short.wait())):
+                    shutdown.result()
+                    return
+            finally:
+                del self._shutdowns[job.sid]
+            log.line(f"VM {vmid} is stopped at once, because a stop was ordered during its shutdown.")
+        await self._guests.stop(vmid, 0, log)
 
     async def _protected_on(self, node: str) -> None:
         """Wait until ``node`` has a lease and an armed watchdog. Raises ``KvorumError`` after a timeout."""
