@@ -76,12 +76,6 @@ def _affected(round: Round, sids: Collection[str]) -> list[str]:
     return sorted(found.intersection(round.statuses if round.disarm is None else sids))
 
 
-def owners(status: ManagerStatus) -> frozenset[str]:
-    """Returns the nodes that have an active resource: one that is not stopped, frozen or in ``error``."""
-    idle = (State.STOPPED, State.ERROR, State.FREEZE)
-    return frozenset(each.node for each in status.resources.values() if each.state not in idle)
-
-
 def _see_nodes(round: Round) -> None:
     """Update the states of the nodes."""
     for name in sorted({*round.nodes, *round.facts.nodes}):
