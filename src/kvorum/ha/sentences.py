@@ -46,7 +46,8 @@ _SENTENCES: Mapping[str, str] = {
     "service_added": "{service} on {node} is managed by HA",
     "service_removed": "{service} is no longer managed by HA: {reason}",
     "service_state": "{service} is {to} (was {from})",
-    "start_all_nodes_tried": "{service} failed to start on all nodes: {nodes}",
+    "start_all_nodes_tried": "{service} failed to start on {nodes} and can't move to another node now; "
+    "trying again on the same node",
     "start_failed_relocate": "{service} failed to start on {node}; trying another node",
     "stop_failed": "{service} could not be stopped",
     "stop_request": "{service} must stop within {timeout} s",

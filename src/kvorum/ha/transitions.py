@@ -223,7 +223,9 @@ def _recovery(round: Round, sid: str, status: Status) -> None:
         round.change(sid, wanted(round, sid), node=resource.node)
         return
     if resource.copies is not None and any(map(round.returns, (status.node, *resource.copies))):
-        round.wait(sid, Cause.RETURNING, "A node that has newer data is returning.")
+        round.wait(
+            sid, Cause.RETURNING, "A node with its disks or a replica is returning, and may have newer data."
+        )
         return
     has_own_disks = resource.copies is not None and status.node not in resource.copies
     if has_own_disks and round.up_in_maintenance(status.node):

@@ -48,7 +48,7 @@ export const deHa: Shape<typeof enHa> = {
       away: (node) => `die Rückkehr von ${node} in den Cluster`,
       retry: (left) => `einen neuen Versuch, sie zu verschieben, in ${left}`,
       causes: {
-        returning: "einen Knoten, der startet und neuere Daten hat",
+        returning: "einen Knoten, der startet und neuere Daten haben könnte",
         rules: "einen Knoten, den ihre Regeln erlauben",
         replica: "einen Knoten mit einem vollständigen Replikat ihrer Festplatten",
         maintenance: "einen Knoten, auf dem sie während der Wartung laufen darf",

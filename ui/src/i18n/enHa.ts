@@ -46,7 +46,7 @@ export const enHa = {
       away: (node: string) => `${node} to return to the cluster`,
       retry: (left: string) => `another try to move it, in ${left}`,
       causes: {
-        returning: "a node that is starting and has newer data",
+        returning: "a node that is starting and may have newer data",
         rules: "a node that its rules allow",
         replica: "a node with a complete replica of its disks",
         maintenance: "a node that may run it during the maintenance",

@@ -312,8 +312,8 @@ class Lrm:
 
     def _choose_times(self) -> None:
         """Use the short timeouts if datacenter.cfg asks for them and the network and watchdog allow them."""
-        why = "-"
-        if wants_short_times(self._store):
+        why = "datacenter.cfg no longer has 'ha: timing=fast'."
+        if wanted := wants_short_times(self._store):
             why = self._guard.why_slow or self._late_vote() or self._jitter.obstacle()
         if not why:
             self._guard.shorten()  # before any heartbeat announces the short timeout
@@ -321,7 +321,7 @@ class Lrm:
         if self._fast is bool(why):
             self._fast = not why
             log.info("the lease and the watchdog are %s", "short" if self._fast else f"as usual: {why}")
-        self._why_slow = "" if why == "-" else why
+        self._why_slow = why if wanted else ""
 
     def _late_vote(self) -> str:
         by_device = self._cluster is not None and self._cluster.ballot.device_votes
