@@ -51,18 +51,13 @@ class Probe(Generic[T]):
             self._running = self._begin()
         running = self._running
         await asyncio.wait({running}, timeout=deadline_s)
-        try:
-            if not running.done():
-                raise TimeoutError
-            self._value = running.result()
-            self._time = time.monotonic()
+        error = self._silence or f"{self._name} did not answer within {deadline_s:g} s"
+        if running.done():
             self._running = None
-            return Answer(self._value, 0.0)
-        except TimeoutError:
-            error = self._silence or f"{self._name} did not answer within {deadline_s:g} s"
-        except Exception as failure:
-            self._running = None
-            error = str(failure)
+            if (failure := running.exception()) is None:
+                self._value, self._time = running.result(), time.monotonic()
+                return Answer(self._value, 0.0)
+            error = str(failure) or error
         return Answer(self._value, time.monotonic() - self._time if self._value is not None else 0.0, error)
 
     def _begin(self) -> asyncio.Future[T]:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import errno
 import threading
+
+import pytest
 
 from kvorum.storage.probe import Probe
 
@@ -28,8 +31,9 @@ async def test_a_stuck_question_is_answered_with_the_last_value_and_asked_only_o
     assert (await probe.ask(5)).value == 2
 
 
-async def test_a_failure_is_reported_and_probed_again() -> None:
-    answers = iter([OSError("gone"), 7])
+@pytest.mark.parametrize("failure", [OSError("gone"), TimeoutError(errno.ETIMEDOUT, "Connection timed out")])
+async def test_a_failure_is_reported_and_probed_again(failure: OSError) -> None:
+    answers = iter([failure, 7])
 
     def question() -> int:
         answer = next(answers)
@@ -38,5 +42,5 @@ async def test_a_failure_is_reported_and_probed_again() -> None:
         return answer
 
     probe = Probe("s", question)
-    assert (await probe.ask(5)).error == "gone"
+    assert (await probe.ask(5)).error == str(failure)
     assert (await probe.ask(5)).value == 7
