@@ -97,6 +97,40 @@ def test_an_administrators_mount_is_used_and_never_unmounted(
     assert server.count("mount.nfs") == 1 and server.count("umount") == 0
 
 
+@pytest.mark.parametrize("failure", [ProgramFailed, ProgramMissing, ProgramSilent])
+def test_an_administrators_mount_after_a_failed_one_is_never_unmounted(
+    server: FileServer, tmp_path: Path, failure: type[StorageError]
+) -> None:
+    def run(command: Sequence[str], deadline_s: float, given: str = "", settings: object = None) -> str:
+        if command[0] == "mount.nfs":
+            raise failure("no")
+        return server.run(command, deadline_s)
+
+    mounting = Mounts(tmp_path / "notes", table=server.table, run=run)
+    mount = mounts.Mount("nas", "nas", "nas:/x", tmp_path / "nas", ("nfs4",), program="mount.nfs")
+    with pytest.raises(StorageError):
+        mounting.ask(mount)
+    server.run(("mount.nfs", mount.source, str(mount.path)), 1)
+    mounting.release(())
+    assert server.mounted == [str(mount.path)]
+
+
+def test_a_mount_that_is_made_just_before_its_deadline_is_unmounted(
+    server: FileServer, tmp_path: Path
+) -> None:
+    def run(command: Sequence[str], deadline_s: float, given: str = "", settings: object = None) -> str:
+        output = server.run(command, deadline_s)
+        if command[0] == "mount.nfs":
+            raise ProgramSilent("late")
+        return output
+
+    mounting = Mounts(tmp_path / "notes", table=server.table, run=run)
+    with pytest.raises(StorageError):
+        mounting.ask(mounts.Mount("nas", "nas", "nas:/x", tmp_path / "nas", ("nfs4",), program="mount.nfs"))
+    mounting.release(())
+    assert server.mounted == []
+
+
 def test_another_file_system_at_the_path_is_refused(server: FileServer, opened: Open) -> None:
     kind = opened("cifs")
     Path(kind.entry.path).mkdir(parents=True)

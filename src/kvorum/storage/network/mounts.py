@@ -215,11 +215,17 @@ class Mounts:
             raise StorageError(f"{error.strerror}: '{error.filename}'") from error
         options = ("-o", mount.options) if mount.options else ()
         command = (mount.program, mount.source, str(mount.path), *options)
-        if mount.has_password:
-            # mount.cifs(8) reads the password from stdin. Send no newline, because it would not be stripped.
-            self._run(command, MOUNT_DEADLINE_S, self._password(mount.storage), {"PASSWD_FD": "0"})
-        else:
-            self._run(command, MOUNT_DEADLINE_S)
+        try:
+            if mount.has_password:
+                # mount.cifs(8) reads the password from stdin, and would not strip a newline.
+                self._run(command, MOUNT_DEADLINE_S, self._password(mount.storage), {"PASSWD_FD": "0"})
+            else:
+                self._run(command, MOUNT_DEADLINE_S)
+        except StorageError as error:
+            # A program that was killed at its deadline may have mounted the directory already.
+            if not isinstance(error, ProgramSilent) or self._find(mount.path) is None:
+                self._note_of(mount).unlink(missing_ok=True)
+            raise
 
     def _unmount(self, path: Path, *options: str) -> None:
         if self._find(path) is not None:
