@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import socket
 from collections.abc import AsyncIterator, Callable
@@ -22,7 +23,8 @@ CHUNK_BYTES = 64 << 10
 May = Callable[[str], bool]
 """A function that returns whether a download may connect to an IP address.
 
-It is called for each connection, including those after a redirect. It is not called if a proxy is used.
+It is called for each connection, including those after a redirect. If a proxy is used, it is called for the
+addresses to which this node resolves the URL's host, and not for the proxy's address.
 """
 
 
@@ -87,18 +89,33 @@ async def _asked(
 
     refused: list[str] = []
 
+    def check(address: str) -> None:
+        if not may(address):
+            refused.append(address)
+            raise PermissionError(errno.EPERM, "only root may download from this address")
+
     def opened(found: aiohttp.AddrInfoType) -> socket.socket:
         family, kind, protocol, _, address = found
-        if not proxy and not may(str(address[0])):
-            refused.append(str(address[0]))
-            raise PermissionError(errno.EPERM, "only root may download from this address")
+        if not proxy:
+            check(str(address[0]))
         return socket.socket(family, kind, protocol)
+
+    async def checked(
+        request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType
+    ) -> aiohttp.ClientResponse:
+        if proxy and may is not anywhere:
+            for address in await _addresses(request.url.raw_host or ""):
+                check(address)
+        return await send(request)
 
     timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_S, sock_read=SILENCE_TIMEOUT_S)
     try:
         async with (
             aiohttp.ClientSession(
-                connector=aiohttp.TCPConnector(socket_factory=opened), timeout=timeout, auto_decompress=False
+                connector=aiohttp.TCPConnector(socket_factory=opened),
+                timeout=timeout,
+                auto_decompress=False,
+                middlewares=(checked,),
             ) as session,
             session.request(
                 verb,
@@ -127,6 +144,19 @@ async def _asked(
                 "a local network; only root may download from there"
             ) from None
         raise StorageError(f"'{shown(url)}' can't be downloaded: {error}") from None
+
+
+async def _addresses(host: str) -> list[str]:
+    """Returns the IP addresses of a host, or an empty list if this node can't resolve its name.
+
+    That is no error, because in some networks only the proxy can resolve external names.
+    """
+    try:
+        async with asyncio.timeout(CONNECT_TIMEOUT_S):
+            found = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
+    except OSError:
+        return []
+    return [str(address[0]) for *_, address in found]
 
 
 def _offer(answer: aiohttp.ClientResponse) -> Offer:

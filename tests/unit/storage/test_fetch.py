@@ -1,0 +1,73 @@
+"""Tests which addresses a download may use, and how it reports timeouts."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import AsyncIterator
+from typing import Any
+
+import pytest
+
+from kvorum.storage import StorageError, fetch
+from kvorum.storage.methods.transfer import is_outside
+
+
+class Server:
+    """A web server that also poses as a proxy. It answers every request itself, and forwards none."""
+
+    def __init__(self) -> None:
+        self.port = 0
+        self.asked: list[str] = []
+
+    def url(self, host: str = "127.0.0.1", path: str = "") -> str:
+        return f"http://{host}:{self.port}{path}"
+
+    async def answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self.asked.append((await reader.readuntil(b"\r\n\r\n")).split()[1].decode())
+        moved = self.asked[-1].endswith("/moved")
+        status = f"302 Found\r\nLocation: {self.url(path='/x.iso')}" if moved else "200 OK"
+        writer.write(f"HTTP/1.1 {status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n".encode())
+        await writer.drain()
+        writer.close()
+
+
+@pytest.fixture
+async def server(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Server]:
+    def resolve(host: str, port: int | None, *_: Any, **__: Any) -> list[Any]:
+        if host not in ("127.0.0.1", "node.test"):
+            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+        return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", ("127.0.0.1", port or 0))]
+
+    monkeypatch.setattr(socket, "getaddrinfo", resolve)
+    server = Server()
+    async with await asyncio.start_server(server.answer, "127.0.0.1", 0) as listening:
+        server.port = listening.sockets[0].getsockname()[1]
+        yield server
+
+
+def user(address: str) -> bool:
+    return is_outside(address, ())
+
+
+@pytest.mark.parametrize(
+    ("host", "by_proxy"), [("127.0.0.1", False), ("127.0.0.1", True), ("node.test", True)]
+)
+async def test_only_root_downloads_from_the_node(server: Server, host: str, by_proxy: bool) -> None:
+    url, proxy = server.url(host, "/x.iso"), server.url() if by_proxy else ""
+    with pytest.raises(StorageError, match=r"leads to 127\.0\.0\.1.*only root"):
+        await fetch.look(url, True, proxy, user)
+    assert server.asked == []
+    assert (await fetch.look(url, True, proxy)).name == "x.iso"
+
+
+async def test_a_redirect_is_checked_before_the_proxy_gets_it(server: Server) -> None:
+    url = server.url("far.test", "/moved")
+    with pytest.raises(StorageError, match="only root"):
+        async with fetch.fetching(url, True, server.url(), may=user):
+            pass
+    assert server.asked == [url]
+
+
+async def test_a_user_downloads_from_a_name_that_only_the_proxy_resolves(server: Server) -> None:
+    assert (await fetch.look(server.url("far.test", "/x.iso"), True, server.url(), user)).name == "x.iso"
