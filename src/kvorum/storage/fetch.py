@@ -129,8 +129,9 @@ async def _asked(
             if answer.status != 200:
                 raise StorageError(f"'{shown(url)}' answered {answer.status} {answer.reason}")
             yield answer
-    except TimeoutError:
-        raise StorageError(f"'{shown(url)}' did not answer within {SILENCE_TIMEOUT_S:g} s") from None
+    except aiohttp.ServerTimeoutError as error:
+        waited = CONNECT_TIMEOUT_S if isinstance(error, aiohttp.ConnectionTimeoutError) else SILENCE_TIMEOUT_S
+        raise StorageError(f"'{shown(url)}' did not answer within {waited:g} s") from None
     except aiohttp.InvalidURL:
         raise StorageError(f"'{shown(url)}' is not a URL; write for example https://SERVER/FILE") from None
     except aiohttp.TooManyRedirects:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import socket
 from collections.abc import AsyncIterator
 from typing import Any
 
+import aiohttp
 import pytest
 
 from kvorum.storage import StorageError, fetch
@@ -71,3 +73,23 @@ async def test_a_redirect_is_checked_before_the_proxy_gets_it(server: Server) ->
 
 async def test_a_user_downloads_from_a_name_that_only_the_proxy_resolves(server: Server) -> None:
     assert (await fetch.look(server.url("far.test", "/x.iso"), True, server.url(), user)).name == "x.iso"
+
+
+async def test_a_timeout_of_the_storage_is_not_blamed_on_the_server(server: Server) -> None:
+    with pytest.raises(TimeoutError):
+        async with fetch.fetching(server.url(path="/x.iso"), True):
+            raise TimeoutError(errno.ETIMEDOUT, "Connection timed out")
+
+
+@pytest.mark.parametrize(
+    ("error", "seconds"), [(aiohttp.ConnectionTimeoutError, 10), (aiohttp.SocketTimeoutError, 60)]
+)
+async def test_a_timeout_names_the_time_that_has_passed(
+    server: Server, monkeypatch: pytest.MonkeyPatch, error: type[Exception], seconds: int
+) -> None:
+    async def connect(*_: Any, **__: Any) -> None:
+        raise error
+
+    monkeypatch.setattr(aiohttp.ClientSession, "_request", connect)
+    with pytest.raises(StorageError, match=f"did not answer within {seconds} s"):
+        await fetch.look(server.url(), True)
