@@ -42,6 +42,11 @@ class Probe(Generic[T]):
         self._time = 0.0
         self._running: asyncio.Future[T] | None = None
 
+    @property
+    def is_running(self) -> bool:
+        """Whether the function has been started and has not ended yet."""
+        return self._running is not None and not self._running.done()
+
     async def ask(self, deadline_s: float) -> Answer[T]:
         """Run the function and return its result. If it is already running, wait for that run instead.
 

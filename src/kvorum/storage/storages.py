@@ -49,6 +49,7 @@ class Storages:
         self._paths = paths
         self._config = Memo(StorageConfig.parse)
         self._probes: dict[StorageEntryKey, Probe[StorageStatus]] = {}
+        self._hung_listings: dict[tuple[StorageEntryKey, frozenset[str]], Probe[list[Volume]]] = {}
         self._mounts = mounts or Mounts(paths.run / "mounts", lambda storage: password_of(store, storage))
         self._readers: dict[str, CatalogReader] = {}
         self._releasing = Probe("the mounts", self._release)
@@ -167,9 +168,8 @@ class Storages:
             kind = self.open(entry)
         except StorageError as error:
             return StorageState(entry, None, str(error))
-        key = (entry.id, entry.type, tuple(sorted(entry.options.items())))
         probe = self._probes.setdefault(
-            key, Probe(f"storage '{entry.id}'", kind.status_blocking, kind.silence)
+            _key(entry), Probe(f"storage '{entry.id}'", kind.status_blocking, kind.silence)
         )
         answer: Answer[StorageStatus] = await probe.ask(deadline_s)
         return StorageState(entry, answer.value, answer.error, answer.age_s)
@@ -177,10 +177,24 @@ class Storages:
     async def content(
         self, storage: str, vmid: int | None = None, content: Sequence[str] = ()
     ) -> list[Volume]:
-        """Returns the volumes of a storage. Raises ``StorageError`` if it does not answer."""
+        """Returns the volumes of a storage. Raises ``StorageError`` if it does not answer.
+
+        While an earlier listing hangs, this waits for it instead of starting another thread. The result of
+        that listing is discarded, because it may be outdated.
+        """
         kind = self.get(storage)
+        key = (_key(kind.entry), frozenset(content))
+        if (hung := self._hung_listings.get(key)) is not None and hung.is_running:
+            waited = await hung.ask(CONTENT_DEADLINE_S)
+            if hung.is_running:
+                raise StorageError(waited.error)
+        self._hung_listings.pop(key, None)
         probe = Probe(f"storage '{storage}'", lambda: kind.list_blocking(vmid, content), kind.silence)
-        answer = await probe.ask(CONTENT_DEADLINE_S)
+        try:
+            answer = await probe.ask(CONTENT_DEADLINE_S)
+        finally:
+            if probe.is_running:
+                self._hung_listings[key] = probe
         if answer.value is None:
             raise StorageError(answer.error)
         return answer.value
@@ -219,3 +233,7 @@ class Storages:
 
 
 StorageEntryKey = tuple[str, str, tuple[tuple[str, str], ...]]
+
+
+def _key(entry: StorageEntry) -> StorageEntryKey:
+    return entry.id, entry.type, tuple(sorted(entry.options.items()))

@@ -7,6 +7,7 @@ import hashlib
 import re
 import shutil
 import subprocess
+import threading
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 
@@ -18,6 +19,7 @@ from kvorum.core.paths import Paths
 from kvorum.interface import Caller, Identity, Pairs, Router, Services, Upload, Work
 from kvorum.server import packages
 from kvorum.storage import HalfMade, StorageError, Storages
+from kvorum.storage.directory import DirectoryStorage
 from kvorum.store.memory import MemoryStore
 
 ROUTER = Router(packages.methods())
@@ -254,3 +256,24 @@ async def test_a_name_that_contradicts_the_format_is_refused(world: World, suffi
     with pytest.raises(ParameterError) as caught:
         await world.call("POST", "/nodes/n1/storage/local/content", given)
     assert f"end it with '.{format}'" in caught.value.errors["filename"]
+
+
+async def test_listings_of_a_hung_storage_use_one_thread_and_return_nothing_outdated(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    storages, back, asked = world.services.get(Storages), threading.Event(), []
+
+    def listing(self: DirectoryStorage, vmid: int, content: object) -> list[object]:
+        asked.append(vmid)
+        back.wait(10)
+        return [vmid]
+
+    monkeypatch.setattr(DirectoryStorage, "list_blocking", listing)
+    with monkeypatch.context() as patch:
+        patch.setattr("kvorum.storage.storages.CONTENT_DEADLINE_S", 0.01)
+        for vmid in (100, 100, 101):
+            with pytest.raises(StorageError, match="did not answer"):
+                await storages.content("local", vmid)
+    back.set()
+    found: list[object] = [*await asyncio.gather(*(storages.content("local", vmid) for vmid in (102, 103)))]
+    assert found == [[102], [103]] and sorted(asked) == [100, 102, 103]
