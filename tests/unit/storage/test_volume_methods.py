@@ -180,7 +180,7 @@ async def test_a_download_comes_in_as_a_task(world: World) -> None:
     assert (world.place / "template/iso/x.iso").read_bytes() == b"data" and lines[-1].endswith(
         "finished: 4 bytes"
     )
-    with pytest.raises(KvorumError, match="refusing to override"):
+    with pytest.raises(KvorumError, match=r"'local:iso/x\.iso' already exists"):
         await world.call("POST", "/nodes/n1/storage/local/download-url", given)
 
 

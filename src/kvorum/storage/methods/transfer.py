@@ -108,7 +108,7 @@ async def upload(ctx: Context, p: UploadParameters) -> Work:
     volume, path = place(kind, p.content, p.filename)
     await kind.activate()
     if await kind.access(os.path.lexists, path):
-        raise KvorumError(f"refusing to override existing file '{volume}'; remove it first")
+        raise KvorumError(f"'{volume}' already exists; remove it first, or choose another file name")
     arrival = Arrival(path, ctx.service(HalfMade), p.checksum_algorithm, kind.access)
     length = await arrival.take(ctx.upload.chunks())
 
@@ -139,7 +139,7 @@ async def download(ctx: Context, p: DownloadParameters) -> Work:
     volume, path = place(kind, p.content, p.filename)
     await kind.activate()
     if await kind.access(os.path.lexists, path):
-        raise KvorumError(f"refusing to override existing file '{volume}'; remove it first")
+        raise KvorumError(f"'{volume}' already exists; remove it first, or choose another file name")
     proxy, may = _proxy(ctx), _may(ctx)
 
     async def run(log: TaskLog) -> None:
