@@ -21,6 +21,7 @@ from stand_ins import Everything
 from kvorum.backup.errors import BackupError
 from kvorum.backup.methods.vzdump import start_job
 from kvorum.backup.vzdump.defaults import BUILT_IN, DefaultsFile
+from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.backup.vzdump.hold import Holds
 from kvorum.backup.vzdump.job import BackupJobs
 from kvorum.backup.vzdump.options import BackupOptions
@@ -288,6 +289,27 @@ async def test_a_failed_backup_has_a_log_for_the_script(
     assert heard.read_text().split()[-3:] == ["backup-abort", "log-end", "job-end"]
     [log] = saved.dump.glob("*.log")
     assert "ERROR: Backup of VM 100 failed - no room" in log.read_text()
+
+
+def failing_script(saved: Saved, phase: str) -> str:
+    script = saved.world.root / "hook"
+    script.write_text(f'#!/bin/sh\n[ "$1" != {phase} ]\n')
+    script.chmod(0o755)
+    return str(script)
+
+
+@pytest.mark.parametrize(("step", "good"), [("post-restart", []), ("prune", [100]), ("backup-end", [100])])
+async def test_a_complete_backup_counts_as_good_even_if_a_later_step_fails(
+    saved: Saved, monkeypatch: pytest.MonkeyPatch, step: str, good: list[int]
+) -> None:
+    async def fails(*_: Any) -> None:
+        raise StorageError("can't remove it")
+
+    if step == "prune":
+        monkeypatch.setattr(GuestBackups, "prune", fails)
+    with pytest.raises(BackupError, match="job errors"):
+        await saved.back_up(script=failing_script(saved, step))
+    assert saved.news.good == good and len(saved.backups) == len(good)
 
 
 async def test_a_script_is_told_the_storage_and_its_directory_in_every_phase(saved: Saved) -> None:

@@ -134,6 +134,8 @@ class BackupJobs:
             await hook.run("backup-start", *words)
             target = await self._backups.target(vmid, options)
             size = await self._backups.make(vmid, target, hook, log, who)
+            if self._news is not None:
+                await self._news.saved(vmid, at)  # the backup is good, even if a later step fails
             await self._backups.prune(vmid, options, log)
             await hook.run("backup-end", *words, TARGET=target.name, TARFILE=target.name)
             log.line(f"Finished Backup of VM {vmid} ({clock_time(time.monotonic() - began)})")
@@ -149,8 +151,6 @@ class BackupJobs:
             with contextlib.suppress(KvorumError):
                 await asyncio.shield(hook.run("backup-abort", *words))
             raise
-        if well and self._news is not None:
-            await self._news.saved(vmid, at)
         await self._keep_log(target, log, hook, words)
         file, size = (target.name, size) if well and target is not None else ("", 0)
         return Result(vmid, name, time.monotonic() - began, tuple(log.kept), file, size)
