@@ -312,6 +312,11 @@ async def test_a_complete_backup_counts_as_good_even_if_a_later_step_fails(
     assert saved.news.good == good and len(saved.backups) == len(good)
 
 
+async def test_a_failure_in_log_end_is_a_warning_about_the_script(saved: Saved) -> None:
+    await saved.back_up(script=failing_script(saved, "log-end"))
+    assert "log-end: the script failed" in saved.log.text and "can't write" not in saved.log.text
+
+
 async def test_a_script_is_told_the_storage_and_its_directory_in_every_phase(saved: Saved) -> None:
     script, heard = saved.world.root / "hook", saved.world.root / "heard"
     script.write_text(f'#!/bin/sh\necho "$STOREID|$DUMPDIR" >> {heard}\n')

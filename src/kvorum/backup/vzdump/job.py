@@ -168,9 +168,13 @@ class BackupJobs:
         try:
             # Write the file in a separate process, which can be killed if the storage no longer answers.
             await asyncio.to_thread(programs.run, ("tee", "--", str(target.log)), LOG_DEADLINE_S, text)
-            await hook.run("log-end", *words, LOGFILE=str(target.log))
         except KvorumError as error:
             log.warn(f"can't write '{target.log}': {error}")
+            return
+        try:
+            await hook.run("log-end", *words, LOGFILE=str(target.log))
+        except KvorumError as error:
+            log.warn(str(error))
 
 
 def _now() -> str:
