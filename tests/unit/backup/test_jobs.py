@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 from guests_world import MemoryStore
 from stand_ins import Everything
@@ -9,6 +11,7 @@ from stand_ins import Everything
 from kvorum.backup.jobs import backup_jobs
 from kvorum.backup.methods import jobs
 from kvorum.backup.methods.jobs import CreateParameters, JobId, UpdateParameters
+from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
 from kvorum.guests import config_path
 from kvorum.interface import Context, Identity, NoParameters, Services
@@ -53,6 +56,25 @@ async def test_a_backup_job_shows_its_next_run() -> None:
     assert (await jobs.backup_job(ctx, JobId(id="a")))["digest"]
     with pytest.raises(KvorumError, match="no such backup job 'x'"):
         await jobs.backup_job(ctx, JobId(id="x"))
+
+
+@pytest.mark.parametrize(("defaults", "own", "shown"), [
+    ("", "", ("local", "snapshot", None)),
+    ("storage: nas\nmode: stop\n", "", ("nas", "stop", None)),
+    ("storage: nas\nmode: stop\n", "\tstorage usb\n\tmode suspend\n", ("usb", "suspend", None)),
+    ("dumpdir: /dump\n", "", ("local", "snapshot", "/dump")),
+    ("dumpdir: /dump\n", "\tstorage usb\n", ("usb", "snapshot", None)),
+    ("bwlimit: much\n", "", ("local", "snapshot", None)),
+])  # fmt: skip
+async def test_a_job_is_listed_with_the_place_and_the_mode_that_it_uses(
+    tmp_path: Path, defaults: str, own: str, shown: tuple[str, str, str | None]
+) -> None:
+    ctx = context()
+    ctx.services.add(DefaultsFile, DefaultsFile(tmp_path))
+    (tmp_path / "vzdump.conf").write_text(defaults)
+    await ctx.store.write("jobs.cfg", f"vzdump: a\n\tschedule 21:00\n\tall 1\n{own}")
+    for row in (*await jobs.backup_list(ctx, NoParameters()), await jobs.backup_job(ctx, JobId(id="a"))):
+        assert (row["storage"], row["mode"], row.get("dumpdir")) == shown
 
 
 async def test_a_job_is_made_changed_and_deleted() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import datetime
 import secrets
 from collections.abc import Mapping
@@ -12,7 +13,7 @@ from kvorum.access import read_users
 from kvorum.backup.jobs import backup_jobs, coverage
 from kvorum.backup.methods.options import BackupParameters
 from kvorum.backup.restore_test.isolation import is_test_vm
-from kvorum.backup.vzdump.defaults import BUILT_IN, DEFAULT_STORAGE
+from kvorum.backup.vzdump.defaults import BUILT_IN, DEFAULT_STORAGE, DefaultsFile
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.core.sections import Section
@@ -82,14 +83,16 @@ class UpdateParameters(JobParameters):
 @method("GET", "/cluster/backup", permission=AUDIT)
 async def backup_list(ctx: Context, p: NoParameters) -> list[Row]:
     """List vzdump backup schedule."""
-    return [_row(job) for job in backup_jobs(ctx.store).values()]
+    defaults = await _defaults(ctx)
+    return [_row(job, defaults) for job in backup_jobs(ctx.store).values()]
 
 
 @method("GET", "/cluster/backup/{id}", permission=AUDIT)
 async def backup_job(ctx: Context, p: JobId) -> Row:
     """Read vzdump backup job definition."""
+    defaults = await _defaults(ctx)
     file = ctx.store.read(FILE)
-    return {**_row(_job(ctx, p.id)), "digest": file.digest if file else ""}
+    return {**_row(_job(ctx, p.id), defaults), "digest": file.digest if file else ""}
 
 
 @method("POST", "/cluster/backup", permission=MODIFY, protected=True)
@@ -178,9 +181,24 @@ def _disks(config: GuestConfig) -> list[Row]:
     return rows
 
 
-def _row(job: Section) -> Row:
+async def _defaults(ctx: Context) -> dict[str, object]:
+    """Returns the default options of backups on this node.
+
+    An invalid vzdump.conf is ignored, so that the jobs can still be listed. A job reports it when it runs.
+    """
+    file = ctx.services.find(DefaultsFile) or DefaultsFile()  # only pvedaemon has this service
+    try:
+        configured = await asyncio.to_thread(file.read)
+    except KvorumError:
+        configured = {}
+    return {**BUILT_IN, "storage": DEFAULT_STORAGE, **configured}
+
+
+def _row(job: Section, defaults: Mapping[str, object]) -> Row:
     """Returns a job as the API lists it. Mode and storage are always set, because clients expect them."""
-    row: Row = {"mode": BUILT_IN["mode"], "storage": DEFAULT_STORAGE}
+    row: Row = {"mode": defaults["mode"], "storage": defaults["storage"]}
+    if defaults.get("dumpdir") and "storage" not in job.options:
+        row["dumpdir"] = defaults["dumpdir"]
     for key, text in job.options.items():
         if key in _FLAGS:
             row[key] = text not in OFF
