@@ -24,10 +24,13 @@ from kvorum.backup.restore_test.isolation import is_test_vm, isolated, lacking, 
 from kvorum.backup.restore_test.runner import RestoreTests
 from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.backup.vzdump.job import BackupJobs
+from kvorum.backup.worker import client
+from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.sections import Section
-from kvorum.guests import GuestManager
+from kvorum.guests import GuestError, GuestManager
 from kvorum.guests.lifecycle.destroy import Removal
+from kvorum.guests.nbd import NbdError
 from kvorum.interface import Authority, Services, Work
 from kvorum.storage import Storages, Verification, Volume
 from kvorum.tasks import TaskRunner
@@ -208,6 +211,22 @@ async def test_a_test_without_room_gives_no_verdict_on_the_backup(checked: Check
     with pytest.raises(BackupError, match="not enough resources for a restore test"):
         await checked.test()
     assert await checked.result() is None
+    checked.assert_clean()
+
+
+@pytest.mark.parametrize(("error", "state"), [(NbdError, None), (GuestError, None), (BackupError, "failed")])
+async def test_a_failed_restore_marks_the_backup_only_if_the_backup_is_the_cause(
+    checked: Checked, monkeypatch: pytest.MonkeyPatch, error: type[KvorumError], state: str | None
+) -> None:
+    async def extract(*_: object) -> None:
+        raise error("the cause")
+
+    await checked.prepare()
+    monkeypatch.setattr(client, "extract", extract)
+    with pytest.raises(KvorumError, match="the cause"):
+        await checked.test()
+    result = await checked.result()
+    assert (result.state if result else None) == state
     checked.assert_clean()
 
 

@@ -91,9 +91,14 @@ class RestoreTests:
 
     async def _boot(self, prepared: Prepared, rate_kib_s: int, who: str, log: TaskLog) -> str:
         """Restore, boot and remove the test VM. Returns a message that says how the boot was detected."""
-        return await self._vms.boot(
-            prepared.options.vmid,
-            prepared.plan.settings["name"],
-            lambda: self._restores.make(prepared, rate_kib_s=rate_kib_s, who=who, log=log),
-            log,
-        )
+
+        async def make() -> None:
+            try:
+                await self._restores.make(prepared, rate_kib_s=rate_kib_s, who=who, log=log)
+            except GuestError as error:
+                # The node or the target disk has failed. A fault in the backup raises ``BackupError``.
+                raise KvorumError(
+                    f"can't create the test VM, so the backup was not tested: {error}"
+                ) from error
+
+        return await self._vms.boot(prepared.options.vmid, prepared.plan.settings["name"], make, log)
