@@ -73,7 +73,11 @@ def test_a_test_vm_reaches_nothing_outside_it() -> None:
 
 @pytest.mark.parametrize(
     "free, memory, said",
-    [(6, 4, ""), (6, 2, "the VM needs 2048 MiB of memory"), (4, 4, "storage 'local' has only 4.0 GiB free")],
+    [
+        (6, 4, ""),
+        (6, 2, "the VM needs 2048 MiB of memory plus a reserve of 1024 MiB"),
+        (4, 4, "4.0 GiB plus a reserve of 1.0 GiB, but storage 'local' has only 4.0 GiB free"),
+    ],
 )
 def test_a_test_needs_room(free: int, memory: int, said: str) -> None:
     why = lacking(plan(), {"scsi0": "local"}, {"local": free * GIB}, memory * GIB)

@@ -67,7 +67,10 @@ def lacking_memory(config: GuestConfig, free: int) -> str:
     """
     if free >= (config.memory_mib << 20) + RESERVE_BYTES:
         return ""
-    return f"the VM needs {config.memory_mib} MiB of memory, but this node has only {free >> 20} MiB free"
+    return (
+        f"the VM needs {config.memory_mib} MiB of memory plus a reserve of {RESERVE_BYTES >> 20} MiB, "
+        f"but this node has only {free >> 20} MiB free"
+    )
 
 
 def lacking(plan: Plan, storages: Mapping[str, str], free: Mapping[str, int], memory: int) -> str:
@@ -85,8 +88,8 @@ def lacking(plan: Plan, storages: Mapping[str, str], free: Mapping[str, int], me
     for storage, size in sizes.items():
         if free.get(storage, 0) < size + RESERVE_BYTES:
             return (
-                f"the disks of the VM need {_gib(size)}, but storage '{storage}' has only "
-                f"{_gib(free.get(storage, 0))} free"
+                f"the disks of the VM need {_gib(size)} plus a reserve of {_gib(RESERVE_BYTES)}, "
+                f"but storage '{storage}' has only {_gib(free.get(storage, 0))} free"
             )
     return ""
 
