@@ -161,6 +161,22 @@ async def test_a_guest_is_overwritten_only_by_force_and_keeps_parts_missing_in_t
         await world.restore(force=True)
 
 
+@pytest.mark.parametrize("old", ["", "[RULES]\n"])
+@pytest.mark.parametrize("saved", ["", "[OPTIONS]\n"])
+async def test_an_overwritten_guest_has_the_firewall_rules_of_the_backup(
+    tmp_path: Path, old: str, saved: str
+) -> None:
+    world = World(tmp_path / "world")
+    await world.setup(guest=True)
+    (world.root / "web.vma.zst").unlink()
+    write_archive(world.root / "web.vma.zst", CONFIG, DISKS, saved)
+    if old:
+        await world.store.write("firewall/100.fw", old)
+    await world.restore(force=True)
+    file = world.store.read("firewall/100.fw")
+    assert (file.text if file else None) == (saved or None)
+
+
 WRITES: tuple[tuple[Any, str], ...] = (
     (VolumeOperation, "write"), (MemoryStore, "transact"), (images, "create"),
 )  # fmt: skip

@@ -38,7 +38,7 @@ from kvorum.guests.volumes.references import own_volumes
 from kvorum.guests.volumes.unfinished import CREATE_LOCK, Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
 from kvorum.storage import Source, StorageError, StorageKind, Storages, make_last
-from kvorum.store import Write
+from kvorum.store import Delete, Write
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,9 +125,12 @@ class Restores:
                 else:
                     await self._extract(prepared, made, rate_kib_s, log)
                     await self._registry.replace(before, after, who=who)
+            store, rules = self._registry.store, f"firewall/{vmid}.fw"
             if prepared.plan.firewall:
-                rules = Write.of(f"firewall/{vmid}.fw", prepared.plan.firewall)
-                await self._registry.store.transact([rules], who=who)
+                await store.transact([Write.of(rules, prepared.plan.firewall)], who=who)
+            elif present is not None and store.read(rules) is not None:
+                await store.transact([Delete(rules)], who=who)
+                log.line(f"removed '{rules}', because the backup has no firewall rules")
         pool = read_users(self._registry.store).pools.get(options.pool)
         if options.pool and (pool is None or vmid not in pool.vms):
             await put_in_pool(self._registry.store, options.pool, vmid, who=who)
