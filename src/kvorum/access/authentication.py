@@ -76,6 +76,11 @@ class Authentication:
         self._logins: dict[str, Login] = {}
         self._generation = (b"", b"")
         self._former_keys: tuple[tuple[rsa.RSAPublicKey, ...], float] = ((), 0.0)
+        self._former_logout = 0
+        """The Unix time of root's last logout when the former keys were saved.
+
+        It is kept here because a join replaces the file that records logouts.
+        """
         self._said: dict[str, float] = {}
         """The nonces of recently accepted calls from other nodes, each with its time.
 
@@ -149,18 +154,22 @@ class Authentication:
         realm.
         """
         self._former_keys = (self._keys.public, self._clock() + FORMER_KEYS_S)
+        self._former_logout = self._keys.ended.get(_ROOT, 0)
 
     def is_former_root_ticket(self, ticket: str, user: str) -> bool:
         """Returns whether ``ticket`` is an unexpired ticket of root, signed with the node's former keys.
 
-        Only the keys saved by ``keep_root_tickets`` count, and only for ``FORMER_KEYS_S`` seconds.
+        Only the keys saved by ``keep_root_tickets`` count, and only for ``FORMER_KEYS_S`` seconds. A ticket
+        does not count if root was logged out after it was issued.
         """
         keys, until = self._former_keys
         now = self._clock()
         if user != _ROOT or now > until:
             return False
         login = ticket_login(verified(keys, ticket) or "")
-        return login is not None and login.user == user and login.valid(now)
+        if login is None or login.user != user or not login.valid(now):
+            return False
+        return login.issued >= self._former_logout and not self._is_ended(login)
 
     def known_token(self, credentials: Credentials) -> None:
         """Raise ``AuthenticationError`` unless the API token exists and is active.

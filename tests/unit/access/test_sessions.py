@@ -75,3 +75,31 @@ def test_the_file_drops_entries_older_than_any_ticket(store: MemoryStore, clock:
     end(store, clock)
     assert read(store.read(FILE)).keys() == {"joe@pve"}
     assert read(File(FILE, b"nonsense", 1, 0.0)) == {}
+
+
+@pytest.mark.parametrize(
+    "steps", ["logout begin", "begin logout", "logout begin replace", "begin replace logout"]
+)
+def test_a_join_does_not_undo_a_logout_of_root(
+    authentication: Authentication, store: MemoryStore, clock: Clock, steps: str
+) -> None:
+    """A join that succeeds replaces the node's record of logouts with the cluster's."""
+    old = authentication.issue("root@pam")[0]
+    for step in steps.split():
+        clock.now += 1
+        if step == "logout":
+            end(store, clock, "root@pam")
+        elif step == "begin":
+            authentication.keep_root_tickets()
+        else:
+            asyncio.run(store.write(FILE, "{}"))
+    assert not authentication.is_former_root_ticket(old, "root@pam")
+
+
+def test_a_login_of_root_after_a_logout_survives_a_join(
+    authentication: Authentication, store: MemoryStore, clock: Clock
+) -> None:
+    end(store, clock, "root@pam")
+    new = authentication.issue("root@pam")[0]
+    authentication.keep_root_tickets()
+    assert authentication.is_former_root_ticket(new, "root@pam")
