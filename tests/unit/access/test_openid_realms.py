@@ -138,3 +138,14 @@ async def test_a_provider_without_tls_or_of_another_name_is_refused(
         await add(world, provider, issuer__url=right, check__connection=1)
     with pytest.raises(ParameterError, match="no realm 'pve' of type openid"):
         await world.call("POST", "/access/openid/auth-url", NOBODY, realm="pve", redirect__url=PAGE)
+
+
+async def test_deleting_the_username_claim_cannot_change_the_names_of_users(
+    world: World, provider: OpenIdProvider
+) -> None:
+    await add(world, provider, username__claim="email")
+    with pytest.raises(ParameterError, match="can't be changed"):
+        await world.call("PUT", "/access/domains/sso", delete="prompt,username-claim")
+    await world.call("DELETE", "/access/domains/sso")
+    await add(world, provider)
+    await world.call("PUT", "/access/domains/sso", delete="username-claim")  # changes nothing

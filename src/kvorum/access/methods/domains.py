@@ -22,6 +22,7 @@ from kvorum.access.methods.realm_settings import (
     RealmSettings,
 )
 from kvorum.access.openid.provider import Providers, require_safe
+from kvorum.access.openid.users import DEFAULT_CLAIM
 from kvorum.access.realm_secrets import drop_secret, put_secret, secret_of
 from kvorum.access.realms import Realms
 from kvorum.access.sessions import end_sessions
@@ -166,6 +167,10 @@ async def update_realm(ctx: Context, p: ChangedRealm) -> None:
             raise ParameterError({"delete": f"a realm of type '{entry.type}' has no setting '{name}'"})
         if name in REQUIRED.get(entry.type, ()):
             raise ParameterError({"delete": f"a realm of type '{entry.type}' needs '{name}'"})
+        if name == "username-claim" and entry.options.get(name, DEFAULT_CLAIM) != DEFAULT_CLAIM:
+            raise ParameterError(
+                {"delete": f"'{name}' can't be changed, because it determines user names; add a new realm"}
+            )
         if name in given:
             raise ParameterError({name: f"can't delete '{name}' and set it at the same time"})
     forgotten = bool(SECRETS.keys() & set(deleted))

@@ -12,6 +12,8 @@ from kvorum.access.files.domains_cfg import RealmEntry
 from kvorum.access.files.user_cfg import Group, User
 from kvorum.core.errors import AuthenticationError
 
+DEFAULT_CLAIM = "subject"
+"""The value of the option ``username-claim`` if it is not set."""
 _CLAIMS = {"subject": "sub", "username": "preferred_username", "upn": "upn"}
 """Maps the aliases that the option ``username-claim`` accepts to the real names of the claims."""
 
@@ -21,7 +23,7 @@ def user_of(realm: str, entry: RealmEntry, claims: Mapping[str, Any]) -> str:
 
     Raises ``AuthenticationError`` if the claims contain no valid user name.
     """
-    wanted = entry.options.get("username-claim", "subject")
+    wanted = entry.options.get("username-claim", DEFAULT_CLAIM)
     claim = _CLAIMS.get(wanted, wanted)
     name = claims.get(claim)
     if not isinstance(name, str) or not name:
