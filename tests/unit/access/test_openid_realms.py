@@ -149,3 +149,27 @@ async def test_deleting_the_username_claim_cannot_change_the_names_of_users(
     await world.call("DELETE", "/access/domains/sso")
     await add(world, provider)
     await world.call("PUT", "/access/domains/sso", delete="username-claim")  # changes nothing
+
+
+@pytest.mark.parametrize("claims", [{}, {"groups": None}, {"groups": []}])
+@pytest.mark.parametrize(
+    ("settings", "left"),
+    [
+        ({"groups__claim": "groups", "groups__overwrite": 1}, set()),
+        ({"groups__claim": "groups"}, {"admins-sso"}),
+        ({"groups__overwrite": 1}, {"admins-sso"}),
+    ],
+)
+async def test_a_missing_groups_claim_means_no_groups(
+    world: World,
+    provider: OpenIdProvider,
+    claims: dict[str, object],
+    settings: dict[str, object],
+    left: set[str],
+) -> None:
+    await add(world, provider, **settings)
+    await world.call("POST", "/access/groups", groupid="admins-sso")
+    await world.call("POST", "/access/users", userid="4711@sso", groups="admins-sso")
+    provider.claims |= claims
+    await log_in(world, provider)
+    assert world.authority.config.groups_of("4711@sso") == left

@@ -55,7 +55,10 @@ def welcome(draft: Draft, realm: str, entry: RealmEntry, user: str, claims: Mapp
         except ValueError:
             texts["email"] = ""
         draft.users = replace(draft.users, users={**draft.users.users, user: replace(User(), **texts)})
-    told = claims.get(options.get("groups-claim", ""))
+    if not (claim := options.get("groups-claim")):
+        return
+    # Many providers omit the claim for a user who is in no group.
+    told = [] if claims.get(claim) is None else claims[claim]
     if isinstance(told, list) and names.fits_in_list(user):
         _join(draft, entry, user, {f"{name}-{realm}" for name in told if isinstance(name, str)})
 
