@@ -66,9 +66,13 @@ class Archive:
             index.replace(self.directory / "index.1")
 
     def ended(self) -> Iterator[TaskRecord]:
-        """Yields the tasks in ``index`` and ``index.1``, starting with the one that ended last."""
+        """Yields the tasks in ``index`` and ``index.1``, starting with the one that ended last.
+
+        A line without an end time or a status was cut off by a power failure, and is skipped.
+        """
         for name in ("index", "index.1"):
-            yield from reversed(list(_records(self.directory / name)))
+            records = _records(self.directory / name)
+            yield from reversed([one for one in records if one.endtime is not None and one.status])
 
     def find(self, upid: Upid) -> TaskRecord | None:
         """Returns the record of an ended task, or ``None``."""

@@ -296,3 +296,17 @@ async def test_a_torn_line_of_the_index_swallows_no_other(archive: Archive, tmp_
     record = TaskRecord(Upid("n1", 1, 1 << 16, 1, "x", "", "root@pam")).ended(2, "OK")
     archive.append(record)
     assert list(archive.ended()) == [record]
+
+
+@pytest.mark.parametrize("kept", range(10))
+async def test_a_task_whose_index_line_is_cut_before_the_status_gets_its_end_from_its_log(
+    runner: TaskRunner, archive: Archive, kept: int
+) -> None:
+    upid = runner.start(Work("x", "", fine), "root@pam")
+    ended = await runner.wait(upid, 5)
+    (archive.directory / "index").write_text(ended.line()[: len(upid) + kept])
+    archive.write_active([TaskRecord(ended.upid)])
+    restarted = TaskRunner(lambda: "n1", archive)
+    restarted.recover()
+    assert restarted.find(upid).status == "OK"
+    assert [record.status for record in restarted.ended()] == ["OK"]
