@@ -244,6 +244,8 @@ class Work:
     run: Callable[[TaskLog], Awaitable[None]]
     asked: Callable[[Identity], None] | None = None
     """Called whenever somebody reads the status or the log of the running task."""
+    skipped: Callable[[], None] | None = None
+    """Called instead of ``run`` if the task is stopped before it begins. It frees what ``run`` would free."""
 
 
 @dataclass(frozen=True, slots=True)

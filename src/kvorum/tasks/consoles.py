@@ -140,7 +140,12 @@ def offer(ctx: Context, wanted: Wanted) -> ConsoleOffer:
     ticket = ctx.service(Authentication).console_ticket(user, wanted.path)
     console = consoles.reserve(user, wanted)
     try:
-        work = Work(wanted.task, wanted.id, lambda log: consoles.serve(console, log))
+        work = Work(
+            wanted.task,
+            wanted.id,
+            lambda log: consoles.serve(console, log),
+            skipped=lambda: consoles.release(console),
+        )
         upid = ctx.service(TaskRunner).start(work, user)
     except BaseException:
         consoles.release(console)

@@ -124,7 +124,7 @@ class TaskRunner:
         )
         task = asyncio.create_task(self._run(upid, work, file), name=str(upid))
         self._running[upid] = _Running(TaskRecord(upid), task, file, work.asked)
-        task.add_done_callback(lambda _: self._never_began(upid, file))
+        task.add_done_callback(lambda _: self._never_began(upid, work, file))
         with self._disk_may_refuse():
             self._write_active()
         self._changed()
@@ -251,7 +251,7 @@ class TaskRunner:
         by = running.stopped_by if running else ""
         return f"interrupted: stopped by {by}" if by else "interrupted"
 
-    def _never_began(self, upid: Upid, file: TaskLogFile) -> None:
+    def _never_began(self, upid: Upid, work: Work, file: TaskLogFile) -> None:
         """Record the end of a task that was cancelled before it began to run.
 
         Does nothing for a task that did run, because ``_run`` has already recorded its end.
@@ -263,6 +263,8 @@ class TaskRunner:
         with file:
             file.end(f"TASK ERROR: {record.status}")
         self._end(record)
+        if work.skipped is not None:
+            work.skipped()
 
     def _end(self, record: TaskRecord) -> None:
         running = self._running.pop(record.upid)

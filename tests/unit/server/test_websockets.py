@@ -10,11 +10,13 @@ import aiohttp
 import pytest
 from aiohttp import WSMsgType
 
+from kvorum.access import AccessAuthority
 from kvorum.access.sessions import end_sessions
 from kvorum.core.errors import KvorumError
+from kvorum.interface import Context, Identity
 from kvorum.node.methods import terminal
 from kvorum.node.terminal import session
-from kvorum.tasks import TaskRunner
+from kvorum.tasks import TaskRunner, consoles
 from kvorum.tasks.consoles import Consoles, Wanted
 
 
@@ -197,3 +199,15 @@ async def test_a_logout_closes_the_users_websockets(
         await end_sessions(store, "root@pam", who="root@pam", clock=lambda: time.time() + 2)
         end = await socket.receive()
         assert (end.type, end.data, end.extra) == (WSMsgType.CLOSE, 1008, "you were logged out")
+
+
+@pytest.mark.parametrize("began", [False, True])
+async def test_a_stopped_console_frees_its_port(cluster: Any, began: bool) -> None:
+    store, services = cluster.n1.store, cluster.n1.services
+    ctx = Context(store, services, Identity("root@pam"), AccessAuthority(store))
+    wanted = Wanted("/nodes/n1", lambda socket: session.shell(socket, "root@pam"))
+    first = consoles.offer(ctx, wanted)
+    if began:
+        await asyncio.sleep(0)
+    await services.get(TaskRunner).stop(first["upid"], "root@pam")
+    assert consoles.offer(ctx, wanted)["port"] == first["port"]
