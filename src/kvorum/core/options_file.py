@@ -100,6 +100,8 @@ class OptionsFile:
             elif not key or key not in gone:
                 body.append(line)
         head, end = list(self.head), ending((*self.head, *self.body, "\n")[0])
+        if body and _is_comment(body[0]):
+            body.insert(0, end)  # without a blank line, the comment would become part of the description
         new = [f"{key}: {value}{end}" for key, value in left.items() if key not in done]
         last = body or head
         if new and last and not last[-1].endswith("\n"):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from kvorum.core.options_file import OptionsFile
@@ -41,3 +41,18 @@ def test_sections_are_read_with_their_bare_keys_and_without_comments() -> None:
         {"all": "1", "schedule": "sat 02:00"},
     )
     assert dict(two.options) == {"vmid": "100,101"}
+
+
+@given(
+    st.lists(st.sampled_from(["a: 1", "b: 2", "# note", "", "nonsense"])),
+    st.sampled_from(["\n", "\r\n"]),
+    st.sets(st.sampled_from("ab")),
+)
+@example(["a: 1", "# note", "b: 2"], "\n", {"a"})
+def test_deleting_options_keeps_the_description_and_the_comments(
+    lines: list[str], end: str, delete: set[str]
+) -> None:
+    old = OptionsFile.parse(end.join(lines))
+    new = OptionsFile.parse(old.changed({}, delete).render())
+    assert new.description == old.description
+    assert new.lines.count("# note") == old.lines.count("# note")
