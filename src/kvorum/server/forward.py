@@ -85,6 +85,8 @@ class DaemonForwarder:
             self._session = _session(aiohttp.UnixConnector(str(self._path), limit=0))
         try:
             added = {FORWARDED_FOR: address or "unknown"}
+            if FORWARDED in request.headers:  # pvedaemon decides where a request with an API token goes
+                added[FORWARDED] = request.headers[FORWARDED]
             if wanted(request):
                 return await _pass_on(self._session, request, "http://pvedaemon", added)
             return await _relay(self._session, request, "http://pvedaemon", added, body=body)

@@ -201,6 +201,26 @@ async def test_a_forwarded_request_is_not_forwarded_again(cluster: "Cluster") ->
         assert (answer.reason or "").startswith("too many redirections")
 
 
+@pytest.mark.parametrize(
+    "path",
+    [
+        "json/nodes/n2/echo",
+        "json/nodes/n2/echo-here",
+        "events?task=UPID:n2:00000001:00000001:00000001:x::root@pam:",
+    ],
+)
+async def test_a_forwarded_request_with_a_token_is_not_forwarded_again(cluster: "Cluster", path: str) -> None:
+    base = f"{cluster.n1.url}/api2"
+    url = f"{base}/json/access/users/root@pam/token/t1"
+    async with cluster.client.post(url, headers=await cluster.login()) as answer:
+        secret = (await answer.json())["data"]["value"]
+    headers = {"Authorization": f"PVEAPIToken=root@pam!t1={secret}", "Kvorum-Forwarded": "n3"}
+    async with cluster.client.get(f"{base}/{path}", headers=headers) as answer:
+        assert answer.status == 599
+    async with cluster.client.get(f"{base}/json/nodes/n1/echo", headers=headers) as answer:
+        assert answer.status == 200
+
+
 async def test_a_node_shows_its_own_certificate_under_its_own_name(cluster: "Cluster") -> None:
     context = ssl.create_default_context(cadata=cluster.ca)
     for address, name, fine in (
