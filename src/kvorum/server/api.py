@@ -253,7 +253,7 @@ class Api:
             return await self._daemon.forward(request, _address(request))
         assert self._follow is not None, "pvedaemon knows its tasks"
         self._events.require(identity, Right(f"/nodes/{node}", "Sys.Audit", upid.user))
-        return await self._events.follow(request, self._follow(task), who)
+        return await self._events.follow(request, identity, self._follow(task), who)
 
     def _require_login(self, identity: Identity | None, route: Route) -> None:
         """Reject a client that is not logged in, before any resources are spent on forwarding its request.

@@ -278,6 +278,29 @@ async def test_the_streams_of_one_user_are_limited(
                         break
 
 
+@pytest.mark.parametrize("limit", ["MOST_OF_ONE", "MOST_LISTENERS"])
+async def test_the_streams_of_task_logs_are_limited(
+    cluster: "Cluster", monkeypatch: pytest.MonkeyPatch, limit: str
+) -> None:
+    monkeypatch.setattr(endpoint, limit, 1)
+    monkeypatch.setattr(endpoint, "ROOT", "nobody else")
+    goes_on = asyncio.Event()
+
+    async def run(log: TaskLog) -> None:
+        await goes_on.wait()
+
+    query = f"?task={cluster.n1.services.get(TaskRunner).start(Work('x', '', run), 'root@pam')}"
+    headers, url = await cluster.login(), f"{cluster.n1.url}/api2/events{query}"
+    async with listening(cluster, query, headers=headers) as stream:
+        async with cluster.client.get(url, headers=headers) as answer:
+            assert answer.status == 503
+        goes_on.set()
+        await stream.until("end")
+        assert await stream.next() == ("", None)
+    async with listening(cluster, query, headers=headers) as stream:
+        await stream.until("end")
+
+
 async def test_a_token_without_rights_follows_only_its_own_tasks(cluster: "Cluster") -> None:
     async def run(log: TaskLog) -> None:
         log.line("one")

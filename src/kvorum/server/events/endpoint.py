@@ -13,8 +13,8 @@ import asyncio
 import logging
 import secrets
 from collections import Counter
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
 
 from aiohttp import web
 
@@ -64,7 +64,9 @@ class Events:
         self._ring = Ring(secrets.token_hex(4))
         self._sources = Sources(store, rows, self._ring, self._told, lambda: self._listeners > 0)
         self._listeners = 0
+        """The number of streams of the cluster's changes."""
         self._by_user: Counter[str] = Counter()
+        """The number of streams of each user, including those of task logs."""
         self._news = asyncio.Event()
         self._waking: asyncio.TimerHandle | None = None
         self._ended = asyncio.Event()
@@ -91,28 +93,49 @@ class Events:
 
         ``still_valid`` raises ``AuthenticationError`` when the client's credentials are no longer valid.
         """
-        if self._listeners >= MOST_LISTENERS:
-            raise TooManyListeners(f"{MOST_LISTENERS} clients are already connected; try again later")
-        if self._by_user[identity.user] >= MOST_OF_ONE and identity.user != ROOT:
-            raise TooManyListeners(f"'{identity.user}' already has {MOST_OF_ONE} pages open; close one")
         answer = web.StreamResponse(headers=_HEADERS)
-        self._listeners += 1
-        self._by_user[identity.user] += 1
-        try:
-            self._sources.look()
-            first, cursor = self._begin(request.headers.get("Last-Event-ID", ""))
-            await answer.prepare(request)
-            await self._stream(answer, request, identity, still_valid, first, cursor)
-        finally:
-            self._listeners -= 1
-            self._by_user[identity.user] -= 1
-            self._by_user += Counter()  # removes users without streams
+        with self._counted(identity.user):
+            self._listeners += 1
+            try:
+                self._sources.look()
+                first, cursor = self._begin(request.headers.get("Last-Event-ID", ""))
+                await answer.prepare(request)
+                await self._stream(answer, request, identity, still_valid, first, cursor)
+            finally:
+                self._listeners -= 1
         return answer
 
     async def follow(
+        self,
+        request: web.BaseRequest,
+        identity: Identity,
+        follower: Follower,
+        still_valid: Callable[[], object],
+    ) -> web.StreamResponse:
+        """Stream a task's log from the line after ``Last-Event-ID`` to its end.
+
+        Raises ``TooManyListeners``.
+        """
+        with self._counted(identity.user):
+            return await self._stream_log(request, follower, still_valid)
+
+    @contextmanager
+    def _counted(self, user: str) -> Iterator[None]:
+        """Count one stream of ``user`` while the context is open. Raises ``TooManyListeners``."""
+        if self._by_user.total() >= MOST_LISTENERS:
+            raise TooManyListeners(f"{MOST_LISTENERS} clients are already connected; try again later")
+        if self._by_user[user] >= MOST_OF_ONE and user != ROOT:
+            raise TooManyListeners(f"'{user}' already has {MOST_OF_ONE} pages or task logs open; close one")
+        self._by_user[user] += 1
+        try:
+            yield
+        finally:
+            self._by_user[user] -= 1
+            self._by_user += Counter()  # removes users without streams
+
+    async def _stream_log(
         self, request: web.BaseRequest, follower: Follower, still_valid: Callable[[], object]
     ) -> web.StreamResponse:
-        """Stream a task's log from the line after ``Last-Event-ID`` to its end."""
         last = request.headers.get("Last-Event-ID", "")
         follower.skip(int(last) if last.isascii() and last.isdigit() and len(last) < 12 else 0)
         answer = web.StreamResponse(headers=_HEADERS)
