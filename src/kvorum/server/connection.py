@@ -15,6 +15,7 @@ from aiohttp.web_protocol import RequestHandler
 
 from kvorum.access import network_of
 from kvorum.server import replies
+from kvorum.server.http_log import RateLimit
 
 log = logging.getLogger(__name__)
 
@@ -53,6 +54,7 @@ class Server(web.Server):
         super().__init__(*arguments, **options)
         self._networks: dict[RequestHandler, str] = {}
         self._open: Counter[str] = Counter()
+        self._refusals = RateLimit()
 
     def connection_made(self, handler: RequestHandler, transport: asyncio.Transport) -> None:
         """Accept a connection, or close it at once if there are too many."""
@@ -61,9 +63,15 @@ class Server(web.Server):
             return
         self._networks[handler] = network
         self._open[network] += 1
-        if self._open[network] > MAX_FROM_ONE or len(self._networks) > MAX_CONNECTIONS:
-            log.warning("closed a connection from %s, because it has too many", network)
-            transport.abort()
+        if self._open[network] > MAX_FROM_ONE:
+            reason = f"it already has {MAX_FROM_ONE} connections, which is the limit for one client"
+        elif len(self._networks) > MAX_CONNECTIONS:
+            reason = f"all clients together already have {MAX_CONNECTIONS} connections, which is the limit"
+        else:
+            return
+        if (omitted := self._refusals.admit()) is not None:
+            log.warning("closed a connection from %s: %s%s", network, reason, omitted)
+        transport.abort()
 
     def connection_lost(self, handler: RequestHandler, exc: BaseException | None = None) -> None:
         """Stop counting the connection."""

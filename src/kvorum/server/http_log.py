@@ -21,31 +21,46 @@ The first line after the period reports how many lines were skipped.
 _TEXT_CHARACTERS = 120
 
 
-class Malformed(logging.Filter):
-    """Replaces the traceback of a malformed request by one line. Other records are not changed."""
+class RateLimit:
+    """Limits one kind of log line to ``LINES`` lines in ``PERIOD_S`` seconds."""
 
     def __init__(self, clock_s: Callable[[], float] = time.monotonic) -> None:
-        super().__init__()
         self._clock_s = clock_s
         self._begin_s = clock_s()
         self._count = 0
 
-    def filter(self, record: logging.LogRecord) -> bool:
-        """Returns whether the record is logged. May change the record."""
-        error = record.exc_info[1] if record.exc_info else None
-        if not isinstance(error, HttpProcessingError):
-            return True
+    def admit(self) -> str | None:
+        """Count one line. Returns ``None`` if the line must be omitted, and otherwise a text to append to it.
+
+        The text reports the omitted lines, and is empty if there were none.
+        """
         now = self._clock_s()
         untold = 0
         if now >= self._begin_s + PERIOD_S:
             untold, self._begin_s, self._count = max(0, self._count - LINES), now, 0
         self._count += 1
         if self._count > LINES:
+            return None
+        return f"; {untold} similar messages before it were omitted" if untold else ""
+
+
+class Malformed(logging.Filter):
+    """Replaces the traceback of a malformed request by one line. Other records are not changed."""
+
+    def __init__(self, clock_s: Callable[[], float] = time.monotonic) -> None:
+        super().__init__()
+        self._limit = RateLimit(clock_s)
+
+    def filter(self, record: logging.LogRecord) -> bool:
+        """Returns whether the record is logged. May change the record."""
+        error = record.exc_info[1] if record.exc_info else None
+        if not isinstance(error, HttpProcessingError):
+            return True
+        if (more := self._limit.admit()) is None:
             return False
         address = record.args[0] if isinstance(record.args, tuple) and record.args else ""
         lines = error.message.splitlines()
         text = "".join(c if c.isprintable() else " " for c in lines[0])[:_TEXT_CHARACTERS] if lines else ""
-        more = f"; {untold} similar messages before it were omitted" if untold else ""
         record.levelno, record.levelname = logging.WARNING, "WARNING"
         record.msg, record.args = "refused a malformed request from %s: %s%s", (address or "here", text, more)
         record.exc_info = record.exc_text = None

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import aiohttp
 import pytest
 
-from kvorum.server import connection
+from kvorum.server import connection, http_log
 from kvorum.server.api import OPEN_BODY_BYTES
 
 pytestmark = pytest.mark.slow
@@ -67,6 +67,25 @@ async def test_connections_per_address_are_limited_and_others_are_served(
     async with asyncio.timeout(10):
         while (again := await _status(cluster)) != 200:
             assert again == 0
+
+
+@pytest.mark.parametrize(
+    ("limit", "reason"),
+    [("MAX_FROM_ONE", "it already has 0 connections"), ("MAX_CONNECTIONS", "all clients together")],
+)
+async def test_refused_connections_are_logged_with_the_right_limit_and_do_not_flood_the_log(
+    cluster: Cluster,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+    limit: str,
+    reason: str,
+) -> None:
+    monkeypatch.setattr(connection, limit, 0)
+    for _ in range(http_log.LINES + 2):
+        assert await _status(cluster) == 0
+    lines = [record.getMessage() for record in caplog.records if record.name == connection.log.name]
+    assert len(lines) == http_log.LINES
+    assert all(reason in line for line in lines)
 
 
 async def _status(cluster: Cluster) -> int:
