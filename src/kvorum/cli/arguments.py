@@ -109,7 +109,9 @@ def read_words(method: MethodEntry, words: list[str], about: str = "") -> Given:
             continue
         name, equals, text = word.lstrip(f"-{_LONG_DASHES}").partition("=")
         name = _full_name(method, name, about)
-        if (parameter := method.parameter(name)) is not None:
+        # An open method accepts any name, but gets a common option only if it declares that option.
+        parameter = method.parameters.get(name) if name in _COMMON else method.parameter(name)
+        if parameter is not None:
             value = text if equals else _value(method, name, rest, about)
             _put(given, parameter, name, value)
             if name in _SWITCHES and parameter.type == "boolean":

@@ -163,3 +163,27 @@ def test_every_option_of_every_command_is_found_by_its_shortest_prefix() -> None
                     option,
                 )
                 assert option in read_words(method, [f"--{short}", "1"]).parameters, (program, name, short)
+
+
+@pytest.mark.parametrize("command", ["add dir store", "set store"])
+@pytest.mark.parametrize(
+    ("option", "shown"),
+    [
+        ("--output-format json", {"format": "json"}),
+        ("--output-format=yaml", {"format": "yaml"}),
+        ("--quiet", {"quiet": True}),
+        ("--verbose 1", {"verbose": True}),
+        ("--noborder", {"border": False}),
+        ("--noheader", {"header": False}),
+        ("--human-readable 0", {"human_readable": False}),
+    ],
+)
+def test_a_method_that_takes_any_option_does_not_get_the_common_ones(
+    command: str, option: str, shown: dict[str, object]
+) -> None:
+    table = Table.load()
+    plain = parse(*table.find("pvesm", f"{command} --unlisted x".split()))
+    found = parse(*table.find("pvesm", f"{command} {option} --unlisted x".split()))
+    assert found.parameters == plain.parameters
+    assert found.parameters["unlisted"] == "x"
+    assert found.presentation._asdict() == plain.presentation._asdict() | shown
