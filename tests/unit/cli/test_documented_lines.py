@@ -61,3 +61,17 @@ def test_every_own_option_belongs_to_a_command() -> None:
     for name, options in own_options.OPTIONS.items():
         program, _, command = name.partition(" ")
         assert options.keys() <= table.entry(program, command).method.parameters.keys()
+
+
+@pytest.mark.parametrize("words", [["a@pve", ""], ["a@pve", "--id", ""], ["a@pve", "--id="], ["", "totp1"]])
+def test_an_empty_argument_deletes_no_second_factor(api, capsys, words: list[str]) -> None:
+    api.otherwise = ("200 OK", b'{"data":[{"id":"totp1"}]}')
+    assert main("pveum", ["user", "tfa", "delete", *words]) == 255
+    assert not api.asked
+    assert "is empty" in capsys.readouterr().err
+
+
+def test_without_an_id_all_second_factors_are_deleted(api) -> None:
+    api.otherwise = ("200 OK", b'{"data":[{"id":"totp1"},{"id":"recovery"}]}')
+    assert main("pveum", ["user", "tfa", "delete", "a@pve"]) == 0
+    assert [verb for verb, _, _ in api.asked] == ["GET", "DELETE", "DELETE"]
