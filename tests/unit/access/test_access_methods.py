@@ -202,7 +202,7 @@ async def test_managing_all_users_does_not_make_a_user_root(
     await world.call("PUT", "/access/acl", path="/", roles="Administrator", users="joe@pve")
     await world.call("POST", "/access/users/root@pam/token/old")
     before = {name: text(world, name) for name in ("user.cfg", "priv/token.cfg", "priv/tfa.cfg")}
-    with pytest.raises(PermissionDenied, match="only root@pam in person"):
+    with pytest.raises(PermissionDenied, match=r"only root@pam may change .* not with an API token"):
         await world.call(verb, path, JOE, **parameters)
     assert {name: text(world, name) for name in before} == before
 

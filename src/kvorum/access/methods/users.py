@@ -124,7 +124,9 @@ def require_root_for_root(ctx: Context, user: str) -> None:
     user's account or credentials. Without this check, everyone who manages users could become root.
     """
     if user == ROOT and (ctx.identity.user != ROOT or ctx.identity.token is not None):
-        raise PermissionDenied(f"Permission check failed (only {ROOT} in person may change '{ROOT}')")
+        raise PermissionDenied(
+            f"Permission check failed (only {ROOT} may change '{ROOT}', and not with an API token)"
+        )
 
 
 def token_row(name: str, token: Token) -> TokenRow:
