@@ -8,7 +8,7 @@ from kvorum.cli.usage import synopsis
 _HEAD = """\
 # Commands
 
-Made from the declarations by `python -m kvorum.cli.generate`; don't edit. Every command has more
+`python -m kvorum.cli.generate` generates this page, so don't edit it. Every command has more
 options: `qm help migrate` shows those of `qm migrate`. A command's name may be shortened as long as
 it is unique. All commands take `--output-format json`.
 

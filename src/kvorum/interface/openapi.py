@@ -37,14 +37,14 @@ _NUMBERED = re.compile(r"(.*[^0-9])(0|[1-9][0-9]*)")
 _DROPPED = frozenset({"title", "ask", "ask_again", "confirm"})
 
 _REFUSALS: Mapping[str, str] = {
-    "400": "A parameter is wrong: see errors.",
-    "401": "No ticket or token, or one that is wrong or too old, or no CSRF token.",
-    "403": "The caller lacks a privilege.",
-    "500": "The request failed. The message has the reason.",
-    "501": "There is no such method.",
-    "595": "The node that should answer can't be reached.",
-    "596": "The node that should answer did not in time.",
-    "599": "Two nodes each take the other for the one that should answer.",
+    "400": "A parameter is missing or invalid. The field 'errors' has the details.",
+    "401": "The ticket, API token or CSRF token is missing, invalid or expired.",
+    "403": "The caller lacks a required privilege.",
+    "500": "The request failed. The field 'message' has the reason.",
+    "501": "This API method does not exist.",
+    "595": "The target node can't be reached.",
+    "596": "The target node did not answer in time.",
+    "599": "The request was forwarded to the wrong node, and is not forwarded a second time.",
 }
 
 _FAILURE: Schema = {
@@ -54,14 +54,17 @@ _FAILURE: Schema = {
         "data": {"type": "null"},
         "message": {
             "type": "string",
-            "description": "The complete error message. Its first line is also the reason phrase.",
+            "description": "The complete error message. Its first line is also the HTTP status text.",
         },
         "errors": {
             "type": "object",
             "additionalProperties": {"type": "string"},
-            "description": "An error message for each wrong parameter.",
+            "description": "An error message for each invalid parameter.",
         },
-        "incident": {"type": "string", "description": "The id of an unexpected error in the daemon's log."},
+        "incident": {
+            "type": "string",
+            "description": "For an unexpected error, the id under which the daemon logged it.",
+        },
     },
 }
 
@@ -148,24 +151,29 @@ def says(requirement: Requirement) -> str:
     """Describes a requirement in words, such as ``VM.Audit on /vms/{vmid}``."""
     match requirement:
         case Anyone():
-            return "anyone"
+            return "none; no login is needed"
         case LoggedIn():
-            return "any user; what is shown depends on rights"
+            return "any logged-in user; the result may depend on the user's privileges"
         case RootOnly():
-            return "root@pam in person"
+            return "only root@pam, and not with an API token"
         case Privilege(path, names, any_of, required):
-            where = f"{path}, if '{required}' is given" if required else path
+            where = f"{path} (the parameter '{required}' must be given)" if required else path
             return f"{' or '.join(names) if any_of else ' and '.join(names)} on {where}"
         case OwnUser():
-            return "the user itself"
+            return "the caller is the user in 'userid', and uses no API token"
         case RealmPrivilege(name):
-            return f"{name} on /access/realm/ and the user's realm"
+            return f"{name} on /access/realm/REALM, where REALM is the realm of 'userid'"
         case UserPrivilege(names, groups):
-            which = "every group given" if groups is GroupsGiven.CREATE else "a group of the user's"
-            also = " and on every group given" if groups is GroupsGiven.UPDATE else ""
+            which = (
+                "every group in 'groups'" if groups is GroupsGiven.CREATE else "one of the groups of 'userid'"
+            )
+            also = " and on every group in 'groups'" if groups is GroupsGiven.UPDATE else ""
             return f"{' or '.join(names)} on /access/groups, or on {which}{also}"
         case RightsOn(parameter):
-            return f"Permissions.Modify, or the privilege that allocates, on {{{parameter}}}"
+            return (
+                f"Permissions.Modify on the path in '{parameter}'; for a guest, storage or pool, "
+                "VM.Allocate, Datastore.Allocate or Pool.Allocate is enough"
+            )
         case AllOf(parts):
             return " and ".join(f"({says(part)})" for part in parts)
         case AnyOf(parts):
@@ -189,7 +197,7 @@ def _operation(method: Method) -> Schema:
         "x-permission": says(method.permission),
     }
     if method.where is Where.NODE:
-        operation["x-carried-out-by"] = "the node in the path"
+        operation["x-carried-out-by"] = "the node that is named in the URL"
     if method.task:
         operation["x-task"] = True
     if method.verb in ("GET", "DELETE"):
@@ -202,7 +210,7 @@ def _operation(method: Method) -> Schema:
             body["properties"]["filename"] = {
                 "type": "string",
                 "format": "binary",
-                "description": "The file. It must be the last part.",
+                "description": "The file to upload. It must be the last part of the form.",
             }
         operation["requestBody"] = {
             "required": "required" in body,
@@ -285,7 +293,10 @@ def _responses(method: Method) -> Schema:
 
 def _answered(answer: Schema, codes: Iterable[str], file: Schema) -> Schema:
     return {
-        "200": {"description": "Done.", "content": {"application/json": {"schema": answer}} | file},
+        "200": {
+            "description": "The request succeeded.",
+            "content": {"application/json": {"schema": answer}} | file,
+        },
         **{code: {"$ref": f"#/components/responses/Refusal{code}"} for code in codes},
     }
 
@@ -309,7 +320,7 @@ def _directory(path: str, children: tuple[str, ...]) -> Schema:
     }
     return {
         "operationId": _operation_id("GET", path),
-        "summary": "Directory index" + (f": {', '.join(children)}." if children else "."),
+        "summary": "List the paths below this one" + (f": {', '.join(children)}." if children else "."),
         "tags": [_area(path)],
         "parameters": [_parameter(n, "path", {"type": "string"}, True) for n in _IN_PATH.findall(path)],
         "responses": _answered(listing, ["400", "401", "403", "501"], {}),

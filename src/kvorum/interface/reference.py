@@ -17,23 +17,25 @@ def pages(document: Mapping[str, Any]) -> dict[str, str]:
             operation = item[verb]
             areas.setdefault(operation["tags"][0], []).append(_operation(verb.upper(), path, operation))
     found = {f"{area}.md": f"# /{area}\n\n" + "\n".join(texts) for area, texts in areas.items()}
-    lines = [f"- [{area}]({area}.md): {len(texts)} methods" for area, texts in sorted(areas.items())]
+    lines = [
+        f"- [{area}]({area}.md): {len(texts)} method{'s' if len(texts) > 1 else ''}"
+        for area, texts in sorted(areas.items())
+    ]
     found["README.md"] = (
-        "# The API\n\nMade from the declarations by `python -m kvorum.cli.generate`; don't edit. A node "
-        "serves the same as OpenAPI 3.1 at `/api2/openapi.json`, to read at `/api2/html/`.\n\n"
-        + "\n".join(lines)
-        + "\n"
+        "# The API\n\n`python -m kvorum.cli.generate` generates these pages from the source code, so don't "
+        "edit them. Every node serves this reference as web pages at `/api2/html/`, and as an OpenAPI 3.1 "
+        "document at `/api2/openapi.json`.\n\n" + "\n".join(lines) + "\n"
     )
     return found
 
 
 def _operation(verb: str, path: str, operation: Mapping[str, Any]) -> str:
     lines = [f"## {verb} {path}", "", operation["summary"], ""]
-    notes = [f"Allowed to: {operation['x-permission']}."]
+    notes = [f"Required permission: {operation['x-permission']}."]
     if "x-carried-out-by" in operation:
-        notes.append(f"Carried out by {operation['x-carried-out-by']}.")
+        notes.append(f"Runs on {operation['x-carried-out-by']}.")
     if operation.get("x-task"):
-        notes.append("Answers with the id of a task.")
+        notes.append("Starts a task and returns its id (UPID).")
     lines += [" ".join(notes), ""]
     rows = [
         _row(p["name"], p["schema"], p["required"], p.get("description", "")) for p in operation["parameters"]
@@ -47,7 +49,7 @@ def _operation(verb: str, path: str, operation: Mapping[str, Any]) -> str:
             name = pattern.strip("^$").partition("(")[0].replace("\\", "") + "[n]"
             rows.append(_row(name, part, False, part.get("description", "")))
     if rows:
-        lines += ["| parameter | type | |", "|---|---|---|", *rows, ""]
+        lines += ["| parameter | type | description |", "|---|---|---|", *rows, ""]
     return "\n".join(lines)
 
 
