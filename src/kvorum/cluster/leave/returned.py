@@ -31,7 +31,7 @@ async def watch_for_removal(cluster: Cluster, again_s: float = AGAIN_S) -> None:
             membership = store.membership
             if membership.cluster is None or membership.quorate or host.removed.exists():
                 continue
-            if cluster.journal.load() is not None:
+            if cluster.journal.there():
                 continue  # a create, join or leave is in progress
             removed = await ask_if_removed(store)
             if removed is not None:

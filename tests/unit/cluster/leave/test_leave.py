@@ -283,6 +283,30 @@ async def test_an_answer_that_was_lost_is_asked_for(
         assert cluster.journal.load() is None
 
 
+async def test_the_watch_for_a_removal_outlasts_an_unreadable_journal(
+    node: tuple[Cluster, PlayedHost, MemoryStore], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster, _, store = node
+    asked = asyncio.Event()
+
+    async def ask(_: object) -> None:
+        asked.set()
+
+    monkeypatch.setattr(returned, "ask_if_removed", ask)
+    cluster.paths.state.mkdir(parents=True, exist_ok=True)
+    (cluster.paths.state / "cluster-change.json").write_text("garbage")
+    store.set_membership(Membership("home", MEMBERS, False, 3, "no quorum"))
+    watching = asyncio.create_task(returned.watch_for_removal(cluster, again_s=0))
+    try:
+        for _turn in range(20):
+            await asyncio.sleep(0)
+        assert not watching.done() and not asked.is_set()
+        cluster.journal.clear()
+        await asyncio.wait_for(asked.wait(), 5)
+    finally:
+        watching.cancel()
+
+
 async def test_a_removed_node_stops_its_corosync_and_reports_why(
     node: tuple[Cluster, PlayedHost, MemoryStore], monkeypatch: pytest.MonkeyPatch
 ) -> None:
