@@ -117,8 +117,7 @@ class CorosyncConfiguration:
                 await self.apply_and_tell()
                 await self.try_on()
                 await _logging_errors(self.take_in, self._own.note_refusals)
-                await self.catching_up.stand_aside()
-                await self.catching_up.catch_up()
+                await _logging_errors(self.catching_up.stand_aside, self.catching_up.catch_up)
                 done, _ = await asyncio.wait([pending], timeout=self._pause())
                 if done:
                     changed = pending.result()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import traceback
 from collections.abc import Mapping
 from pathlib import Path
@@ -322,6 +323,23 @@ async def test_corosync_stays_off_while_this_node_leaves(
     cluster.changing.release()
     await follower.catching_up.catch_up()
     assert started, "and it is started when nothing is under way"
+
+
+@pytest.mark.parametrize("step", ["stand_aside", "catch_up"])
+async def test_following_goes_on_after_an_error_in_catching_up(
+    cluster: Cluster, corosync: Corosync, monkeypatch: pytest.MonkeyPatch, step: str
+) -> None:
+    follower, calls = CorosyncConfiguration.of(cluster, None), asyncio.Queue[None]()
+
+    async def fails() -> None:
+        calls.put_nowait(None)
+        raise KvorumError("corosync did not report its members; try again")
+
+    monkeypatch.setattr(follower.catching_up, step, fails)
+    following = asyncio.create_task(follower.follow())
+    await asyncio.wait_for(calls.get(), 5)
+    assert not following.done()
+    following.cancel()
 
 
 async def test_votes_change_in_steps_of_one_and_their_effect_is_reported(
