@@ -28,6 +28,7 @@ from kvorum.cluster.rename.steps import Renaming, recover_rename
 from kvorum.cluster.saga import Journal, SequenceFailed
 from kvorum.cluster.watch.watcher import Watcher
 from kvorum.cluster.withdrawal import Withdrawal
+from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.core.recovery import Recovery
@@ -71,28 +72,24 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
 
     recovery = Recovery(store.watch_membership)
     recovery.register("changes of the cluster", finish_changes, cluster.ended, alone_every_s=AGAIN_S)
-    async with asyncio.TaskGroup() as group:
-        tasks = [
-            group.create_task(follower.follow()),
-            group.create_task(watch_for_removal(cluster)),
-            group.create_task(renew(store, paths)),
-            group.create_task(qdevice.follow()),
-            group.create_task(Watcher(store, warn).watch()),
-        ]
-        if (peers := services.find(Peers)) is not None:
-            vote = CorosyncVote(lambda version: wait_until_followed(store, version))
-            changer = Changer(store, peers, Journal(paths.state / "qdevice-change.json"), vote)
-            services.add(Changer, changer)
-            recovery.register("change of the QDevice", lambda: finish_device(changer), changer.left)
-            relinker = Relinker(store, peers, lambda version: wait_until_followed(store, version))
-            services.add(Relinker, relinker)
-            tasks.append(group.create_task(relinker.tend(_warn)))
-        tasks.append(group.create_task(recovery.run()))
-        try:
-            yield
-        finally:
-            for task in tasks:
-                task.cancel()
+    work = [
+        keep_running("apply corosync.conf", follower.follow),
+        keep_running("watch for this node's removal", lambda: watch_for_removal(cluster)),
+        keep_running("renew this node's certificate", lambda: renew(store, paths)),
+        keep_running("apply the QDevice's settings", qdevice.follow),
+        keep_running("watch links and clocks", Watcher(store, warn).watch),
+    ]
+    if (peers := services.find(Peers)) is not None:
+        vote = CorosyncVote(lambda version: wait_until_followed(store, version))
+        changer = Changer(store, peers, Journal(paths.state / "qdevice-change.json"), vote)
+        services.add(Changer, changer)
+        recovery.register("change of the QDevice", lambda: finish_device(changer), changer.left)
+        relinker = Relinker(store, peers, lambda version: wait_until_followed(store, version))
+        services.add(Relinker, relinker)
+        work.append(keep_running("recovery of link changes", lambda: relinker.tend(_warn)))
+    work.append(keep_running("recovery of cluster changes", recovery.run))
+    async with cancelled_on_exit(*work):
+        yield
 
 
 def _warn(line: str) -> None:

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from kvorum.core.background import keep_running
+from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.paths import Paths
 from kvorum.interface import Services
 from kvorum.store import ClusterLog, Severity, Store
@@ -37,10 +37,10 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
         keep_running("publish the cluster's log", told.run),
     ]
     try:
-        yield
+        async with cancelled_on_exit(*telling):
+            try:
+                yield
+            finally:
+                await runner.shut_down()
     finally:
-        await runner.shut_down()
-        for task in telling:
-            task.cancel()
-        await asyncio.gather(*telling, return_exceptions=True)
         await asyncio.to_thread(told.keep)

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from stand_ins import Everything
@@ -13,10 +14,11 @@ from kvorum.cluster.local_corosync import LocalCorosync
 from kvorum.cluster.methods import admitting, information, withdrawing
 from kvorum.cluster.methods.models import AddNode, JoinInfoOf, NoCluster, OneNode
 from kvorum.cluster.service import CorosyncConfiguration, running
+from kvorum.core import background
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, OutcomeUnknown, ParameterError
 from kvorum.core.paths import Paths
 from kvorum.corosync import Configuration, ConfiguredNode, Running
-from kvorum.interface import Context, Identity, NoParameters, Services
+from kvorum.interface import Context, Identity, NoParameters, Peers, Services
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 
@@ -257,3 +259,45 @@ async def test_the_service_follows_the_store(
         await ctx.store.write("corosync.conf", newer.text)
         await asyncio.wait_for(reloaded.wait(), 10)
     assert services.get(Cluster).host.configuration.read_text() == newer.text
+
+
+LOOPS = (
+    "CorosyncConfiguration.follow",
+    "watch_for_removal",
+    "renew",
+    "DeviceFollower.follow",
+    "Watcher.watch",
+    "Relinker.tend",
+    "Recovery.run",
+)
+
+
+@pytest.mark.parametrize("failing", LOOPS)
+async def test_a_failed_loop_starts_again_and_ends_no_other(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, failing: str
+) -> None:
+    started, ended, again = list[str](), list[str](), asyncio.Event()
+
+    def played(name: str) -> object:
+        async def loop(*_: object) -> None:
+            started.append(name)
+            if name == failing:
+                if started.count(name) == 1:
+                    raise KvorumError("unexpected")
+                again.set()
+            try:
+                await asyncio.Event().wait()
+            finally:
+                ended.append(name)
+
+        return loop
+
+    for name in LOOPS:
+        monkeypatch.setattr(f"kvorum.cluster.service.{name}", played(name))
+    monkeypatch.setattr(background, "RESTART_S", 0.0)
+    services = Services()
+    services.add(Peers, Mock(Peers))
+    async with running(services, MemoryStore("n1"), Paths.under(tmp_path)):
+        await asyncio.wait_for(again.wait(), 5)
+        assert not ended
+    assert sorted(ended) == sorted(LOOPS)
