@@ -141,7 +141,8 @@ async def _say_withdrawal(withdrawal: Withdrawal) -> None:
 async def renew(store: Store, paths: Paths, every_s: float = RENEW_EVERY_S) -> None:
     """Renew this node's certificate 30 days before it expires, or at once when the node's address changes.
 
-    The expiry is checked twice a day.
+    The expiry is checked twice a day. If a renewal fails or lacks quorum, it is tried again after each change
+    of the membership.
     """
     memberships = store.watch_membership()
     changed = asyncio.ensure_future(anext(memberships))
@@ -150,6 +151,7 @@ async def renew(store: Store, paths: Paths, every_s: float = RENEW_EVERY_S) -> N
         return membership.cluster or "", membership.address_of(store.node)
 
     before, until = place(store.membership), time.monotonic() + every_s
+    due = False
     try:
         while True:
             await asyncio.wait([changed], timeout=max(until - time.monotonic(), 0))
@@ -161,12 +163,12 @@ async def renew(store: Store, paths: Paths, every_s: float = RENEW_EVERY_S) -> N
                 moved = all(before) and all(now) and before[0] == now[0] and before[1] != now[1]
                 before = now if all(now) else before
                 changed = asyncio.ensure_future(anext(memberships))
-            if time.monotonic() < until and not moved:
-                continue
-            until = time.monotonic() + every_s
+            if moved or time.monotonic() >= until:
+                due, until = True, time.monotonic() + every_s
             try:
-                if store.membership.quorate:
+                if due and store.membership.quorate:
                     await ensure_node_files(store, paths)
+                    due = False
             except (KvorumError, OSError) as error:
                 _logger.warning("can't renew the files of this node now: %s", error)
     finally:

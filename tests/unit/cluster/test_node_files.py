@@ -15,6 +15,7 @@ from kvorum.cluster.certificates import CertificateError, Pair, fingerprint, mak
 from kvorum.cluster.create_join import Cluster, cluster_on
 from kvorum.cluster.methods import page_certificates
 from kvorum.cluster.service import renew
+from kvorum.core.errors import NoQuorum
 from kvorum.core.paths import Paths
 from kvorum.interface import Context, Identity, Services
 from kvorum.store import Member, Membership
@@ -167,6 +168,32 @@ async def test_a_running_node_renews_its_certificate(
     await asyncio.gather(renewing, return_exceptions=True)
     second = store.read("nodes/n1/pve-ssl.pem")
     assert second is not None and second.data != first.data
+
+
+@pytest.mark.parametrize("lost", ["before the renewal", "during the renewal"])
+async def test_a_renewal_that_lacked_quorum_is_made_when_quorum_returns(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lost: str
+) -> None:
+    old = Member(name="n1", nodeid=1, address="10.0.0.1", online=True)
+    store = MemoryStore("n1", Membership("home", (old,), quorate=True, version=1))
+    moved, renewed = (replace(old, address="10.0.0.9"),), asyncio.Event()
+    errors = [NoQuorum("no quorum")] if lost == "during the renewal" else []
+
+    async def ensure(*_: object) -> None:
+        if errors:
+            raise errors.pop()
+        renewed.set()
+
+    monkeypatch.setattr("kvorum.cluster.service.ensure_node_files", ensure)
+    renewing = asyncio.create_task(renew(store, Paths.under(tmp_path)))
+    await asyncio.sleep(0)
+    store.set_membership(Membership("home", moved, quorate=bool(errors), version=2))
+    for _ in range(20):
+        await asyncio.sleep(0)
+    assert not errors and not renewed.is_set()
+    store.set_membership(Membership("home", moved, quorate=True, version=3))
+    await asyncio.wait_for(renewed.wait(), 5)
+    renewing.cancel()
 
 
 async def test_a_certificate_is_regenerated_on_request(tmp_path: Path) -> None:
