@@ -14,12 +14,13 @@ import asyncio
 import base64
 import binascii
 from collections.abc import AsyncIterator, Callable, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import Protocol
 
+from kvorum.cluster.certificates import CertificateError
 from kvorum.cluster.host import Host
-from kvorum.cluster.node_files import ensure_node_files
+from kvorum.cluster.node_files import ensure_node_files, node_fingerprint
 from kvorum.cluster.page_certificate import keep_page_certificate, page_certificate
 from kvorum.cluster.saga import C, Journal, Plan, State, Step, carry_out, interrupted
 from kvorum.cluster.storage_secrets import keep_storage_secrets, storage_secrets
@@ -215,10 +216,20 @@ class Joining:
 
     async def node_files(self) -> None:
         cluster = self.cluster
-        cluster.withdrawals.forget(Configuration.read(self.notes["configuration"]).cluster_name)
+        self._forget_withdrawals()
         await keep_page_certificate(cluster.store, self.notes)
         await keep_storage_secrets(cluster.store, self.notes)
         await ensure_node_files(cluster.store, cluster.paths)
+
+    def _forget_withdrawals(self) -> None:
+        joined = Configuration.read(self.notes["configuration"])
+        hosts = {self.notes.get("host", "")}
+        hosts |= {host for node in joined.nodes for host in (node.name, *node.addresses.values())}
+        fingerprints = set()
+        for node in joined.nodes:
+            with suppress(CertificateError):  # another node's damaged certificate must not stop the join
+                fingerprints.add(node_fingerprint(self.cluster.store, node.name))
+        self.cluster.withdrawals.forget(joined.cluster_name, hosts, fingerprints)
 
     async def renumber(self) -> None:
         await self._renumber(Renumbering.read(self.notes["renumbering"]))

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Protocol
@@ -69,12 +69,19 @@ class Withdrawals:
         """Add a withdrawal."""
         self._write([*(one for one in self.read() if one.host != withdrawal.host), withdrawal])
 
-    def forget(self, cluster: str) -> None:
+    def forget(self, cluster: str, hosts: Collection[str] = (), fingerprints: Collection[str] = ()) -> None:
         """Remove the withdrawals for ``cluster``, because this node has now joined it.
 
-        Withdrawals without a cluster name are removed too.
+        ``hosts`` and ``fingerprints`` (in upper case) identify the nodes of that cluster. A withdrawal
+        without a cluster name is only removed if its peer is one of these nodes.
         """
-        self._write([one for one in self.read() if one.cluster not in (cluster, "")])
+
+        def obsolete(one: Withdrawal) -> bool:
+            if one.cluster:
+                return one.cluster == cluster
+            return one.host in hosts or one.fingerprint.upper() in fingerprints
+
+        self._write([one for one in self.read() if not obsolete(one)])
 
     async def say(self, withdraw: Withdraw, log: Callable[[str], None]) -> bool:
         """Try once to send each pending withdrawal. Returns whether any are still pending."""

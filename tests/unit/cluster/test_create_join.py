@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.cluster import service
+from kvorum.cluster import ensure_node_files, node_fingerprint, service
 from kvorum.cluster.create_join import CREATE, JOIN, Cluster, changing, cluster_on, create, join, recover
 from kvorum.cluster.host import Host
 from kvorum.cluster.saga import SequenceFailed, Unfinished
@@ -312,3 +312,20 @@ async def test_a_join_broken_off_after_its_commit_is_finished(
     assert host.database.read_text() == "new" and host.corosync_runs
     assert cluster.journal.load() is None
     assert store.read("nodes/n1/pve-ssl.pem") is not None
+
+
+async def test_a_join_cancels_only_the_unanswered_withdrawals_for_its_own_cluster(
+    node: tuple[Cluster, FakeHost, MemoryStore],
+) -> None:
+    cluster, _, store = node
+    await ensure_node_files(store, cluster.paths, addresses=["10.0.0.1"], fqdn="n1")
+    peers = {
+        "10.0.0.1": "AA",  # an address in corosync.conf
+        "peer.example.org": "BB",  # the peer of the successful join
+        "alias.example.org": node_fingerprint(store, "n1").lower(),
+        "other.example.org": "CC",
+    }
+    for host, fingerprint in peers.items():
+        cluster.withdrawals.add(Withdrawal("n1", host, fingerprint, "secret", "", 0.0))
+    await join(cluster, FakePeer(), lambda _line: None, {"host": "peer.example.org", "fingerprint": "DD"})
+    assert [left.host for left in cluster.withdrawals.read()] == ["other.example.org"]
