@@ -5,7 +5,8 @@ or joins later. A failed setup needs no undo step on the nodes, because each nod
 no longer contains.
 
 If an admin has set up a QDevice with other tools, the store has no certificates for it. This module leaves
-such a QDevice alone.
+such a QDevice alone. If a forced setup replaces it and is then undone, the node restores the former
+certificate database and restarts corosync-qdevice.
 """
 
 from __future__ import annotations
@@ -86,7 +87,7 @@ class DeviceFollower:
 
     async def _follow(self) -> Followed:
         bundle, configured = bundle_in(self._store), self._configured()
-        ours = bool(self._device.imported())
+        ours = bool(self._device.imported()) or self._device.replaced()
         if bundle is None and not ours:
             return Followed(certificate=False, active=False)
         fresh = False
@@ -95,6 +96,10 @@ class DeviceFollower:
             fresh = True
         if configured is not None and bundle is not None:
             await self._start(configured, fresh)
+        elif configured is not None:  # a setup was undone, and the QDevice of other tools is back
+            self._device.restore()
+            await self._start(configured, fresh=True)
+            self._device.forget()  # comes last, so that a failed start is tried again
         else:
             await self._device.stop()
             self._started_with = ""

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from kvorum.cluster.qdevice.certificate import Bundle
+from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.corosync import Cmap, CorosyncError
@@ -30,6 +31,8 @@ class LocalDevice:
     def __init__(self, paths: Paths, certutil: Path = CERTUTIL) -> None:
         self._folder = paths.corosync / "qdevice" / "net"
         self._certutil = certutil
+        self._replaced = self._folder / "kvorum.replaced"
+        """The file that holds the new name of the database that ``import_bundle`` has replaced."""
 
     @property
     def database(self) -> Path:
@@ -76,13 +79,16 @@ class LocalDevice:
         """Make a new certificate database from this bundle. After an interruption, the next call starts over.
 
         If a database exists that Kvorum did not create, it is renamed to ``nssdb.before``. A number is
-        appended if that name is in use. Raises ``KvorumError``.
+        appended if that name is in use. ``restore`` undoes the renaming. Raises ``KvorumError``.
         """
         if not self.installed():
             raise KvorumError("corosync-qdevice is missing on this node; run 'apt install corosync-qdevice'")
-        self.forget()
+        self._remove_imported()
         if self.database.exists():
-            self.database.rename(self._unused_name())
+            aside = self._unused_name()
+            if self._former() is None:
+                durable.write(self._replaced, aside.name.encode())
+            self.database.rename(aside)
         try:
             await self._make_database(bundle)
         except BaseException:
@@ -107,8 +113,30 @@ class LocalDevice:
             await _run([str(self._certutil), "-m", "-c", str(pair)], TOOL_S)
         (self.database / _MARK).write_text(bundle.digest)
 
+    def replaced(self) -> bool:
+        """Returns whether ``import_bundle`` has replaced another database since the last ``forget``."""
+        return self._replaced.exists()
+
+    def _former(self) -> Path | None:
+        """Returns the database that ``import_bundle`` has replaced, or ``None`` if none awaits restoring."""
+        name = self._replaced.read_text() if self.replaced() else ""
+        return self._folder / name if name and (self._folder / name).is_dir() else None
+
+    def restore(self) -> None:
+        """Put back the database that ``import_bundle`` has replaced, if there is one."""
+        if (former := self._former()) is None:
+            return
+        self._remove_imported()
+        if self.database.exists():
+            self.database.rename(self._unused_name())
+        former.rename(self.database)
+
     def forget(self) -> None:
-        """Remove the database if it was made by ``import_bundle``."""
+        """Remove the database if ``import_bundle`` made it. A replaced database is no longer restored."""
+        self._remove_imported()
+        durable.remove(self._replaced)
+
+    def _remove_imported(self) -> None:
         if self.imported():
             shutil.rmtree(self.database)
 
