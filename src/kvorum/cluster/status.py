@@ -361,16 +361,7 @@ def _qdevice_votes(votes: Votequorum, promised: int) -> int:
 
 
 def _rules(options: dict[str, int | float | str | bytes]) -> Rules:
-    def chosen(name: str) -> bool:
-        return str(options.get(f"quorum.{name}", "0")) in ("1", "yes")
-
-    two_node = chosen("two_node")
-    return Rules(
-        two_node,
-        chosen("wait_for_all") or (two_node and "quorum.wait_for_all" not in options),
-        chosen("last_man_standing"),
-        chosen("auto_tie_breaker"),
-    )
+    return Rules.of({key.removeprefix("quorum."): value for key, value in options.items()})
 
 
 def _expected(local: VoteInfo, voters: tuple[Voter, ...], device: Device | None) -> int | None:

@@ -23,6 +23,7 @@ from kvorum.cluster.links.readdress import Readdress
 from kvorum.cluster.local_corosync import LocalCorosync
 from kvorum.cluster.methods import votes
 from kvorum.cluster.methods.votes import NewVotes, Votes
+from kvorum.cluster.qdevice.device import Device, with_device
 from kvorum.cluster.saga import State
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, Unreachable
 from kvorum.core.paths import Paths
@@ -382,6 +383,30 @@ async def test_the_effect_of_new_votes_is_shown_before_they_are_changed(store: M
     assert stored(store).text == OLD.text, "nothing is changed by asking"
     with pytest.raises(ParameterError, match="the cluster has no node 'n9', only n1, n2"):
         await votes.forecast(ctx, NewVotes(node="n9", votes=1))
+
+
+THREE = OLD.with_node(ConfiguredNode("n3", 3, 1, {0: "10.0.0.3"}))
+
+
+@pytest.mark.parametrize(
+    ("text", "kinds"),
+    [
+        (with_device(THREE, Device("10.0.0.9", "lms", 2)).text, ["one-link"]),
+        (with_device(THREE, Device("10.0.0.9", "ffsplit", 1)).text, ["device-odd-nodes", "one-link"]),
+        (
+            OLD.text.replace("quorum {", "quorum {\n  two_node: 1"),
+            ["one-link", "two-node-option", "wait-for-all"],
+        ),
+    ],
+    ids=["lms", "ffsplit", "two_node"],
+)
+async def test_advice_on_votes_considers_the_quorum_settings(
+    store: MemoryStore, text: str, kinds: list[str]
+) -> None:
+    await store.write("corosync.conf", text)
+    ctx = Context(store, Services(), Identity("root@pam"), Everything())
+    told = await votes.forecast(ctx, NewVotes(node="n1", votes=1))
+    assert [caution["kind"] for caution in told["cautions"]] == kinds
 
 
 async def test_votes_stop_where_a_node_does_not_follow(

@@ -14,7 +14,8 @@ from kvorum.cluster.create_join import CONFIGURATION, Cluster
 from kvorum.cluster.expected_votes import expect_votes
 from kvorum.cluster.methods.information import quorum_row
 from kvorum.cluster.methods.models import Expected, QuorumRow, configured, listed_node
-from kvorum.cluster.quorum import Device, Shape, Voter, cautions, explain
+from kvorum.cluster.qdevice.device import algorithm_of
+from kvorum.cluster.quorum import Device, Rules, Shape, Voter, cautions, explain
 from kvorum.core.errors import Conflict, KvorumError, OutcomeUnknown
 from kvorum.corosync import Configuration, judge
 from kvorum.interface import (
@@ -163,6 +164,8 @@ async def _write(store: Store, file: File, new: Configuration, who: str) -> None
 def _shape(store: Store, now: Configuration) -> Shape:
     online = {member.nodeid for member in store.membership.members if member.online}
     nodes = tuple(Voter(node.name, node.votes, node.nodeid in online) for node in now.nodes)
-    device = Device(now.device.votes, True) if now.device else None
+    device = Device(now.device.votes, True, algorithm_of(now), now.device.host) if now.device else None
+    quorum = now.document.section("quorum")
+    rules = Rules.of(quorum.values() if quorum else {})
     resources = store.read("ha/resources.cfg")
-    return Shape(nodes, device, links=len(now.links), ha=bool(resources and resources.text.strip()))
+    return Shape(nodes, device, rules, links=len(now.links), ha=bool(resources and resources.text.strip()))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence, Set
+from collections.abc import Collection, Mapping, Sequence, Set
 from dataclasses import dataclass
 
 DEVICE = "Qdevice"
@@ -38,6 +38,21 @@ class Rules:
     wait_for_all: bool = False
     last_man_standing: bool = False
     auto_tie_breaker: bool = False
+
+    @classmethod
+    def of(cls, options: Mapping[str, object]) -> Rules:
+        """Returns the rules that the options in the section ``quorum`` of corosync.conf set."""
+
+        def chosen(name: str) -> bool:
+            return str(options.get(name, "0")) in ("1", "yes")
+
+        two_node = chosen("two_node")
+        return cls(
+            two_node,
+            chosen("wait_for_all") or (two_node and "wait_for_all" not in options),
+            chosen("last_man_standing"),
+            chosen("auto_tie_breaker"),
+        )
 
 
 @dataclass(frozen=True, slots=True)
