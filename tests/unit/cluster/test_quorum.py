@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvorum.cluster import Explanation, Voter, explain
-from kvorum.cluster.quorum import DEVICE, Device, Rules, Sets, Shape, StoreAccess
+from kvorum.cluster.quorum import DEVICE, Device, Rules, Sets, Shape, StoreAccess, holds
 
 
 def nodes(*votes: int, absent: tuple[int, ...] = ()) -> tuple[Voter, ...]:
@@ -215,3 +215,19 @@ def test_misleading_layouts_get_a_warning(shape: Shape, expected: list[str]) -> 
     assert [caution.sentence for caution in told.cautions] == list(
         told.sentences[-len(expected) :] if expected else []
     )
+
+
+@pytest.mark.parametrize("count", [2, 3, 4, 5])
+@pytest.mark.parametrize("device_votes", [2, 3, 4, 5])
+@pytest.mark.parametrize("lowered", [False, True])
+def test_a_qdevice_is_called_heavy_if_all_nodes_together_have_no_quorum(
+    count: int, device_votes: int, lowered: bool
+) -> None:
+    shape = Shape(nodes(*[1] * count), Device(device_votes, True, "lms"), expected=count if lowered else None)
+    said = {caution.kind: caution.sentence for caution in explain(shape).cautions}
+    heavy = not holds(shape, shape.here, device=False)
+    assert ("device-heavy" in said) is heavy
+    if heavy:
+        assert "no quorum, even if all of them are online" in said["device-heavy"]
+    else:
+        assert ("device-misfit" in said) is (device_votes != count - 1)

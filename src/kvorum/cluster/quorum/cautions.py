@@ -85,19 +85,20 @@ def _device(shape: Shape) -> Iterator[Caution]:
             f"The QDevice runs as a guest on {device.guest_on}: if that node fails, both votes are lost. "
             "Run it on a machine outside this cluster.",
         )
+    of_nodes = sum(node.votes for node in shape.nodes)
     if device.algorithm == "ffsplit" and len(shape.nodes) % 2:
         yield Caution(
             "device-odd-nodes",
             f"With the QDevice, {len(shape.nodes)} nodes have an even number of votes, so no more nodes "
             "may fail than without it. Remove it (pvecm qdevice remove), or add a node.",
         )
-    elif device.votes > 1 and _indispensable(shape, device.votes):
+    elif device.votes > 1 and of_nodes < shape.needed:
         yield Caution(
             "device-heavy",
-            f"The QDevice has {device.votes} of {shape.total} votes: with it, one node is enough; "
-            "without it, all nodes are needed.",
+            f"The QDevice has {device.votes} of {shape.total} votes: without it, the nodes have no quorum, "
+            "even if all of them are online. Set it up again (pvecm qdevice setup ADDRESS --force).",
         )
-    elif device.algorithm == "lms" and device.votes != (fit := max(1, shape.total - device.votes - 1)):
+    elif device.algorithm == "lms" and device.votes != (fit := max(1, of_nodes - 1)):
         yield Caution(
             "device-misfit",
             f"The QDevice uses lms with {device.votes} votes, but needs {fit} so that the last of "
