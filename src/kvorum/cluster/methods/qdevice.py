@@ -220,7 +220,7 @@ async def set_up(ctx: Context, p: Setup) -> Work:
         keep_request(request_file, p.address, request)
 
         async def explain(log: TaskLog) -> None:
-            for line in instructions(p.address, request):
+            for line in instructions(p.address, request, _options(p)):
                 log.line(line)
 
         return Work("qdevicemanual", p.address, explain)
@@ -318,6 +318,20 @@ class _Reached:
 
     async def sign(self, request: Request) -> Signed:
         return await self._host.sign(request)
+
+
+def _options(p: Setup) -> list[str]:
+    """Returns the command-line options that the second half of a manual setup needs again."""
+    options: list[str] = []
+    if p.algorithm:
+        options += ["--algorithm", p.algorithm]
+    if p.heuristics:
+        options += ["--heuristics", p.heuristics, "--heuristics-mode", p.heuristics_mode]
+    if p.install:
+        options.append("--install")
+    if p.force:
+        options.append("--force")
+    return options
 
 
 async def _carry(

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterator
+import shlex
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from kvorum.cluster.qdevice.certificate import Request, Signed
@@ -33,8 +34,8 @@ class HostByHand:
         return self._signed
 
 
-def instructions(address: str, request: Request) -> Iterator[str]:
-    """Yields the lines that tell an administrator what to run."""
+def instructions(address: str, request: Request, options: Sequence[str]) -> Iterator[str]:
+    """Yields the lines that tell an administrator what to run. The last command repeats ``options``."""
     yield f"run these commands as root on {address}:"
     for command in commands_by_hand(request):
         yield ""
@@ -42,7 +43,7 @@ def instructions(address: str, request: Request) -> Iterator[str]:
     yield ""
     yield "then run on this node, with the line that the last command printed:"
     yield ""
-    yield f"    pvecm qdevice setup {address} --answer LINE"
+    yield f"    pvecm qdevice setup {shlex.join([address, *options])} --answer LINE"
 
 
 def keep_request(path: Path, address: str, request: Request) -> None:

@@ -1,0 +1,38 @@
+"""Tests the commands that a manual setup of the QDevice prints."""
+
+import shlex
+from unittest.mock import Mock
+
+import pytest
+from stand_ins import Lines
+
+from kvorum.cluster.methods.qdevice import Setup, set_up
+from kvorum.cluster.qdevice.changes import Changer
+from kvorum.interface import Context
+
+COMMAND = "/bin/sh -c 'ping -c 1 $GATEWAY'"
+
+
+@pytest.mark.parametrize(
+    ("given", "options"),
+    [
+        ({}, []),
+        ({"algorithm": "lms", "force": True}, ["--algorithm", "lms", "--force"]),
+        ({"install": True}, ["--install"]),
+        (
+            {"heuristics": COMMAND, "heuristics-mode": "sync"},
+            ["--heuristics", COMMAND, "--heuristics-mode", "sync"],
+        ),
+    ],
+)
+async def test_the_last_command_repeats_the_options(
+    ctx: Context, given: dict[str, object], options: list[str]
+) -> None:
+    ctx.services.add(Changer, Mock(Changer, present=lambda: ["n1"]))
+    work, log = (
+        await set_up(ctx, Setup.model_validate({"address": "10.0.0.9", "manual": True} | given)),
+        Lines(),
+    )
+    await work.run(log)
+    last = shlex.split(log.text.splitlines()[-1])
+    assert last == ["pvecm", "qdevice", "setup", "10.0.0.9", *options, "--answer", "LINE"]
