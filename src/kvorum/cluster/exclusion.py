@@ -42,15 +42,17 @@ def not_here(configuration: Configuration, node: str, here: Collection[str]) -> 
     if listed is None:
         return ""
     known = {address for one in configuration.nodes for address in one.addresses.values()}
-    lost = [address for address in listed.addresses.values() if _is_ip(address) and address not in here]
+    links = [link for link, address in listed.addresses.items() if _is_ip(address) and address not in here]
+    lost = [listed.addresses[link] for link in links]
     if not lost:
         return ""
     others = sorted(set(here) - known)
     has = f"{', '.join(others)} {'is' if len(others) == 1 else 'are'}" if others else "no other one is"
     what = f"address {lost[0]} is" if len(lost) == 1 else f"addresses {' and '.join(lost)} are"
+    options = " ".join(f"--link{link} ADDRESS" for link in links)
     return (
         f"This node's {what} on no interface ({has}). If only this node has a new address, run 'pvecm "
-        f"link set {node} --link0 ADDRESS' on another node. If all nodes have new addresses, write them "
+        f"link set {node} {options}' on another node. If all nodes have new addresses, write them "
         "to /etc/corosync/corosync.conf on every node, increase config_version there, then run "
         "'systemctl restart corosync' on all of them. The cluster then adopts this version."
     )

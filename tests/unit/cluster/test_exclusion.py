@@ -25,6 +25,18 @@ def test_an_address_that_is_on_no_interface_is_named_with_those_that_are() -> No
     )
 
 
+@pytest.mark.parametrize(
+    ("here", "options"),
+    [
+        (["fd00::1"], "--link0 ADDRESS"),
+        (["198.18.10.1"], "--link1 ADDRESS"),
+        ([], "--link0 ADDRESS --link1 ADDRESS"),
+    ],
+)
+def test_the_advice_names_the_links_whose_addresses_are_lost(here: list[str], options: str) -> None:
+    assert f"'pvecm link set n1 {options}'" in exclusion.not_here(CONF, "n1", here)
+
+
 @pytest.fixture
 def paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Paths:
     made = Paths.under(tmp_path)
