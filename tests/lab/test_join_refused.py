@@ -104,12 +104,12 @@ def test_a_wrong_password_fingerprint_or_token_is_reported(four: Cluster) -> Non
         said = refused(four, "n4", PEER, *pinned, *own, password="wrong")
         assert "refuses the password of root@pam" in said
         said = refused(four, "n4", PEER, "--fingerprint", theirs, *own)
-        assert f"its fingerprint is {ours}, expected was {theirs}" in said
+        assert f"its fingerprint is {ours} instead of {theirs}" in said
         assert "is not a complete join token" in refused(four, "n4", PEER, "--token", used[:-9], *own)
         assert "expired at 1970" in refused(four, "n4", PEER, "--token", expired, *own)
         assert "was used by node 'n2'" in refused(four, "n4", PEER, "--token", used, *own)
         said = refused(four, "n4", PEER, "--token", foreign, *own)
-        assert "shows another certificate than expected" in said
+        assert "has an unexpected certificate" in said
         said = refused(four, "n4", PEER, "--token", foreign, *pinned, *own)
         assert "this join token is not valid for this cluster" in said
 

@@ -114,7 +114,7 @@ def test_each_obstacle_to_a_setup_gives_a_clear_error(pair: Cluster) -> None:
     wrong = set_up(pair, "--install", "--hostkey", key, password="wrong")
     assert "the password is wrong, or" in wrong
     other = set_up(pair, "--install", "--hostkey", "SHA256:" + "A" * 43)
-    assert f"its fingerprint is {key}, expected was SHA256:AAAA" in other
+    assert f"its fingerprint is {key} instead of SHA256:AAAA" in other
     done = pair.run("n1", "pvecm", "qdevice", "setup", "198.18.10.99", "--install", input="x\n")
     assert "can't connect to 198.18.10.99 by SSH at port 22" in done.stdout + done.stderr
     assert "10.1 is node 'n1' of this cluster" in pair.fails(

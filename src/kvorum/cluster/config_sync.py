@@ -316,7 +316,8 @@ class CorosyncConfiguration:
         if runs == theirs or not all(self._runs_too(node, theirs) for node in others):
             return
         _logger.warning(
-            "corosync runs another text of version %d than the other nodes; switching to theirs", runs.version
+            "version %d of corosync.conf differs between this node and the others; switching to theirs",
+            runs.version,
         )
         self._host.write_configuration(stored.text)
         try:
@@ -413,7 +414,9 @@ class CorosyncConfiguration:
         except FileNotFoundError:
             return None
         except (ValueError, TypeError) as error:
-            _logger.error("can't read '%s' (%s); assuming that no change is on trial", self._journal, error)
+            _logger.error(
+                "can't read '%s' (%s); assuming that corosync.conf needs no rollback", self._journal, error
+            )
             return None
 
     def _save(self, trial: Trial) -> None:

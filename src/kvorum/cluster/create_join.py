@@ -90,7 +90,7 @@ def refuse_meanwhile(cluster: Cluster) -> None:
     if found is not None:
         raise Conflict(
             f"a {found[0]} of this node is still running or being undone; try again when it has ended "
-            "('journalctl -u pvedaemon' shows how)"
+            "('journalctl -u pvedaemon' shows the progress)"
         )
     if cluster.changing.locked():
         raise Conflict("another cluster change is running on this node; try again when it has ended")

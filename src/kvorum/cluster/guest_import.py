@@ -51,7 +51,7 @@ def read_import(text: str | None) -> GuestImport:
         ) from None
     for vmid, configuration in guests.items():
         if not _VMID.fullmatch(vmid) or not isinstance(configuration, str):
-            raise ValueError(f"'{vmid}' is not a guest with a configuration")
+            raise ValueError(f"the entry '{vmid}' is not a VM id with a configuration")
     return GuestImport(guests, storages)
 
 

@@ -78,7 +78,7 @@ class Host:
         if len(here) == 1:
             return here[0]
         raise KvorumError(
-            f"the name '{self._store.node}' does not stand for an address of this node "
+            f"the name '{self._store.node}' does not resolve to an address of this node "
             f"({', '.join(here)}); correct it in /etc/hosts, or use --link0"
         )
 

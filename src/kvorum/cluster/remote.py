@@ -96,8 +96,9 @@ class RemoteNode:
                 return body.get("data") if isinstance(body, dict) else None
         except aiohttp.ServerFingerprintMismatch as error:
             raise KvorumError(
-                f"{self.host} shows another certificate than expected: its fingerprint is "
-                f"{colons(error.got)}, expected was {self._fingerprint}"
+                f"{self.host} has an unexpected certificate: its fingerprint is "
+                f"{colons(error.got)} instead of {self._fingerprint}; compare it with "
+                "'pvenode cert info' on that node"
             ) from None
         except (aiohttp.ClientError, TimeoutError, OSError, ValueError) as error:
             raise Unreachable(f"{self.host}: {str(error) or 'no answer in time'}") from None

@@ -170,7 +170,7 @@ async def renew(store: Store, paths: Paths, every_s: float = RENEW_EVERY_S) -> N
                     await ensure_node_files(store, paths)
                     due = False
             except (KvorumError, OSError) as error:
-                _logger.warning("can't renew the files of this node now: %s", error)
+                _logger.warning("can't check or renew this node's certificate now: %s", error)
     finally:
         changed.cancel()
 

@@ -94,7 +94,7 @@ class Withdrawals:
                 if age_s < LATE_S and not one.cluster:
                     left.append(one)  # the join request may still be queued at the peer
                 else:
-                    log(f"{one.host} knows no join of this node: {error}")
+                    log(f"{one.host} has no record of this node's failed join: {error}")
             except (KvorumError, OSError) as error:
                 if age_s < KEPT_S:
                     left.append(one)

@@ -95,7 +95,7 @@ async def test_another_certificate_is_refused_before_the_password_is_sent(
     server, pair = peer
     assert server.port is not None
     other = ":".join(["AB"] * 32)
-    with pytest.raises(KvorumError, match="shows another certificate") as caught:
+    with pytest.raises(KvorumError, match="has an unexpected certificate") as caught:
         async with RemoteNode("127.0.0.1", "right", other, port=server.port):
             pass
     assert fingerprint(pair.certificate) in str(caught.value) and other in str(caught.value)

@@ -47,9 +47,9 @@ async def test_a_withdrawal_is_repeated_until_it_arrives(tmp_path: Path) -> None
 @pytest.mark.parametrize(
     ("age_s", "answered", "error", "left", "said"),
     [
-        (0, True, AuthenticationError("no"), False, "knows no join"),
+        (0, True, AuthenticationError("no"), False, "has no record"),
         (0, False, AuthenticationError("no"), True, ""),  # the join request may still be queued
-        (LATE_S + 1, False, AuthenticationError("no"), False, "knows no join"),
+        (LATE_S + 1, False, AuthenticationError("no"), False, "has no record"),
         (KEPT_S + 1, True, Unreachable("dead"), False, "run 'pvecm delnode n2'"),
     ],
 )

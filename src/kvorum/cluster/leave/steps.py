@@ -105,7 +105,9 @@ async def recover_leave(cluster: Cluster, log: Log) -> None:
         # A reboot may have started the units again. All steps after the first can be repeated.
         state = replace(state, finished=(first,))
     state = interrupted(LEAVE, state, "the leave was interrupted, because pvedaemon ended")
-    log(f"found an unfinished leave; {'this node stays' if state.failure else 'continuing it'}")
+    log(
+        f"found an unfinished leave; {'this node stays in the cluster' if state.failure else 'continuing it'}"
+    )
     await carry_out(LEAVE, Leaving(cluster, notes, log), cluster.journal, notes, log, state)
 
 

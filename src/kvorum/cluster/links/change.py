@@ -164,7 +164,7 @@ def refusals(now: Configuration, change: Change, online: Set[str], *, force: boo
         seen[address] = node
     if (away := sorted(names - online)) and not force:
         found.append(
-            f"node {', '.join(away)} is offline, so its part of link {link} can't be checked; start it "
+            f"node {', '.join(away)} is offline, so its address on link {link} can't be checked; start it "
             "first, or use --force to update it when it is back"
         )
     return found

@@ -301,7 +301,9 @@ class Relinker:
         while True:
             _, now = self._configured()
             if not change.reached(now):
-                raise KvorumError(f"somebody changed corosync.conf and link {change.link} in the meantime")
+                raise KvorumError(
+                    f"somebody else changed link {change.link} in corosync.conf in the meantime"
+                )
             online = self._online()
             away = bool(change.aside) and change.aside not in online
             lacking = [
@@ -314,7 +316,7 @@ class Relinker:
                 return
             if loop.time() > until:
                 what = (
-                    f"node '{change.aside}' is not back"
+                    f"node '{change.aside}' did not return to the cluster"
                     if away
                     else f"link {change.link} does not connect {'; '.join(lacking) or 'a quorum'}"
                 )

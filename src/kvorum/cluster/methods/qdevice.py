@@ -178,7 +178,7 @@ class Checked(TypedDict):
     commands=(Command("pvecm qdevice status"),),
 )
 async def device_status(ctx: Context, p: NoParameters) -> dict[str, object]:
-    """Gets QDevice status"""
+    """Get the status of the QDevice."""
     file = ctx.store.read("corosync.conf")
     if file is None or configured(ctx.store)[1].device is None:
         return {}

@@ -131,7 +131,7 @@ async def change_votes(store: Store, p: Votes, who: str, log: TaskLog) -> None:
     commands=(Command("pvecm expected", "expected"),),
 )
 async def expected(ctx: Context, p: Expected) -> None:
-    """Tells corosync a new value of expected votes."""
+    """Set the number of votes that Corosync expects. A lower number can restore quorum."""
     await asyncio.to_thread(expect_votes, p.expected)
 
 

@@ -65,7 +65,7 @@ def kept_request(path: Path, address: str) -> Request:
         kept = {}
     if kept.get("address") != address:
         raise Conflict(
-            f"no commands were created for {address} on this node; start with: pvecm qdevice setup "
+            f"no manual setup for {address} was begun on this node; start with: pvecm qdevice setup "
             f"{address} --manual"
         )
     return Request(kept["cluster"], kept["key"].encode())

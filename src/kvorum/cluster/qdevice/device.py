@@ -155,7 +155,8 @@ def advice(configuration: Configuration, algorithm: Algorithm) -> list[str]:
     elif count % 2:
         found.append(
             f"{count} nodes are an odd number: quorum needs one more vote because of the QDevice, but with "
-            "ffsplit its vote never decides between two parts. As many nodes may fail without a QDevice"
+            "ffsplit its vote never breaks a tie. The cluster survives just as many node failures without "
+            "a QDevice"
         )
     if algorithm == "ffsplit" and len({node.votes for node in configuration.nodes}) > 1:
         found.append(

@@ -116,7 +116,7 @@ class DeviceFollower:
         await self._await_corosync(configured.config_version)
         device = await asyncio.to_thread(self._device.running_device)
         if not device:
-            raise KvorumError("corosync runs without the quorum device on this node")
+            raise KvorumError("corosync on this node has not loaded the QDevice's settings")
         other = bool(self._started_with) and device != self._started_with
         if fresh or other or not await self._device.active():
             await self._device.start(restart=fresh or other)
@@ -128,7 +128,8 @@ class DeviceFollower:
         while (running := await asyncio.to_thread(self._running_version)) is None or running < version:
             if loop.time() > until:
                 raise KvorumError(
-                    f"corosync runs version {running or 'none'} of its configuration here, not {version} yet"
+                    f"corosync on this node does not run version {version} of corosync.conf yet "
+                    f"({'it is stopped' if running is None else f'it runs version {running}'})"
                 )
             await asyncio.sleep(0.1)  # Corosync has no event for a reload
 

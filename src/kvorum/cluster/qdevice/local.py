@@ -58,7 +58,7 @@ class LocalDevice:
             async with asyncio.timeout(REACH_S):
                 _, writer = await asyncio.open_connection(address, port)
         except TimeoutError:
-            return "no answer, as behind a firewall that drops packets"
+            return "no answer; a firewall may be dropping the packets"
         except OSError as error:
             return os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
         writer.close()

@@ -182,7 +182,7 @@ class SecureShell:
 def changed_key(address: str, expected: str, seen: str) -> str:
     """Returns the error message for an SSH host key that has changed."""
     return (
-        f"the SSH host key of {address} has changed: its fingerprint is {seen}, expected was {expected}. "
+        f"the SSH host key of {address} has changed: its fingerprint is {seen} instead of {expected}. "
         "If the machine was reinstalled, confirm the new fingerprint with --hostkey. If not, an attacker "
         "may be intercepting the connection"
     )

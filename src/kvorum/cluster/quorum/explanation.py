@@ -167,7 +167,7 @@ def _disagreement(quorate: bool, store: StoreAccess | None) -> list[str]:
     if store is None or store.writable == quorate:
         return []
     if store.writable:
-        return ["Corosync has just lost quorum, and the store does not know it yet."]
+        return ["Corosync has just lost quorum, and /etc/pve is about to become read-only."]
     why = store.reason or "the store gave no reason"
     return [f"Corosync has quorum, but nothing can be changed here: {why}."]
 

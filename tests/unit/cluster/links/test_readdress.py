@@ -113,7 +113,7 @@ async def test_a_node_that_does_not_come_back_has_its_former_address_again(old: 
     world = World()
     await world.begin(text=old.text)
     world.unusable.add(NEW_ADDRESS)
-    said = r"node 'n3' is not back within .*UDP port 5405.*all changes were reverted"
+    said = r"node 'n3' did not return to the cluster within .*UDP port 5405.*all changes were reverted"
     with pytest.raises(KvorumError, match=said):
         await world.relinker().carry_out(moving(old), "root@pam", world.log.append)
     assert has(world, "10.0.0.3", old) and world.store.read(FILE) is None
