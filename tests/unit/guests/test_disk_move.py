@@ -266,7 +266,7 @@ async def test_a_copy_that_qemu_cannot_switch_to_is_not_referenced(
     """
 
     async def breaks(monitor: object, key: str) -> None:
-        raise GuestError("the copy the copy failed: No space left on device")
+        raise GuestError("the copy failed: No space left on device")
 
     async def gone(monitor: object) -> dict[str, object]:
         return {}
@@ -277,16 +277,12 @@ async def test_a_copy_that_qemu_cannot_switch_to_is_not_referenced(
     with monkeypatch.context() as patch:
         patch.setattr(mirror, "complete", breaks)
         real = mirror.jobs
-        looks = 0
 
         async def jobs(monitor: object) -> object:
-            nonlocal looks
             found = await real(monitor)  # type: ignore[arg-type]
             if "scsi0" in found and moves.volume().storage == "shared":
-                looks += 1
-                if looks > 0:
-                    await mirror.let_go_job(monitor, "scsi0")  # type: ignore[arg-type]
-                    return {}
+                await mirror.let_go_job(monitor, "scsi0")  # type: ignore[arg-type]
+                return {}
             return found
 
         patch.setattr(mirror, "jobs", jobs)

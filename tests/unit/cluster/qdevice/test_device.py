@@ -1,5 +1,6 @@
 """Tests the quorum device's section in corosync.conf."""
 
+import re
 from pathlib import Path
 
 import pytest
@@ -76,8 +77,9 @@ def test_the_timeouts_fit_together() -> None:
     The heartbeat interval is 2 s (0.8 * ``timeout``). QNetd waits for 1.5 intervals, which is 3 s.
     """
     text = with_device(cluster(2), Device("10.0.0.9", "ffsplit", 1)).text
-    assert "timeout: 2500" in text and "sync_timeout: 5000" in text
-    assert 1.5 * 0.8 * 2500 < 5000
+    timeouts = {name: int(value) for name, value in re.findall(r"(\w*timeout): (\d+)", text)}
+    assert timeouts["timeout"] == 2500
+    assert 1.5 * 0.8 * timeouts["timeout"] < timeouts["sync_timeout"] == 5000
 
 
 @pytest.mark.parametrize(
