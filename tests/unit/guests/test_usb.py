@@ -104,3 +104,10 @@ def test_devices_hang_on_a_controller_of_their_own_each_on_its_port() -> None:
 def test_a_wrong_value_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match=r"."):
         Usb.parse(text)
+
+
+@pytest.mark.parametrize("text", ["usb0: spice\nusb1: host=1-2\n", "usb0: host=1-2\nusb1: spice\n"])
+def test_devices_that_were_not_opened_are_left_out_beside_spice_ports(text: str) -> None:
+    """An offline migration and ``qm showcmd`` open no USB devices."""
+    line = " ".join(usb.arguments(GuestConfig.parse(100, text), {}))
+    assert "usb-redir" in line and "usb-host" not in line

@@ -82,7 +82,8 @@ def find(key: str, usb: Usb, sysfs: Path, devices: Path) -> Path:
 def arguments(config: GuestConfig, opened: Mapping[str, int]) -> Iterator[str]:
     """Returns QEMU's arguments for the USB controller and for each USB device.
 
-    A device is either passed through from the host, or redirected from a SPICE client.
+    A device is either passed through from the host, or redirected from a SPICE client. A host device that is
+    not in ``opened`` is left out.
     """
     if not opened and not any(usb.spice for usb in config.usbs.values()):
         return
@@ -90,9 +91,9 @@ def arguments(config: GuestConfig, opened: Mapping[str, int]) -> Iterator[str]:
     for key, usb in config.usbs.items():
         if usb.spice:
             yield from redirected_usb(key, int(key[3:]) + 1)
-            continue
-        yield from ("-add-fd", f"fd={opened[key]},set={fd_set(key)},opaque={key}")
-        yield from ("-device", device(key))
+        elif key in opened:
+            yield from ("-add-fd", f"fd={opened[key]},set={fd_set(key)},opaque={key}")
+            yield from ("-device", device(key))
 
 
 def device(key: str) -> str:
