@@ -10,6 +10,7 @@ import shutil
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import guests_world
 import pytest
@@ -544,3 +545,16 @@ async def test_a_disk_that_is_imported_into_a_running_guest_is_plugged_or_pendin
     assert config(node).settings["sata0"] == in_use
     assert "sata0" in config(node).pending.changes
     assert "scsi1" in await devices(node)
+
+
+async def test_deleting_the_balloon_target_gives_the_guest_all_its_memory(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await node.store.write("nodes/n1/qemu-server/100.conf", BASE + "balloon: 16\n")
+    await node.manager.start(100)
+    monitor = node.manager.need_running(100).monitor
+    execute = AsyncMock(wraps=monitor.execute)
+    monkeypatch.setattr(monitor, "execute", execute)
+    await change(node, {}, "balloon")
+    execute.assert_any_await("balloon", {"value": 32 << 20})
+    assert "balloon" not in config(node).settings and not config(node).pending

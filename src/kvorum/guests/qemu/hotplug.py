@@ -95,7 +95,7 @@ class Hotplug:
             with self._leaving(key):
                 await change_memory(self._monitor, now, then)
         elif key == "balloon":
-            await self._monitor.execute("balloon", {"value": then.number("balloon", 0) << 20})
+            await self._monitor.execute("balloon", {"value": then.number("balloon", then.memory_mib) << 20})
         elif key in now.nics or key in then.nics:
             await self._nic(key, now.nics.get(key), then.nics.get(key))
         elif key in now.usbs or key in then.usbs:
