@@ -201,3 +201,10 @@ def test_an_ineffective_iothread_is_reported_with_its_disks() -> None:
     assert threads(config) == ["iothread-virtio0"]
     assert without_meaning(config).startswith("scsi1: iothread only works")
     assert without_meaning(config.edit({"scsihw": "virtio-scsi-single"})) == ""
+
+
+@pytest.mark.parametrize("more", ["", "agent: 1,type=isa\n", "agent: 0\n"])
+def test_scsi_controllers_keep_their_addresses_if_those_are_free(more: str) -> None:
+    line = build("".join(f"scsi{n}: none,media=cdrom\n" for n in range(0, 31, 7)) + more)
+    for number in range(5):
+        assert f"lsi53c895a,id=scsihw{number},bus=pci.0,addr={hex(5 + number)}" in line

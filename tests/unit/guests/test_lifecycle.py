@@ -298,3 +298,12 @@ async def test_a_hookscript_accompanies_a_rollback_with_memory(
     assert node.manager.running(100) is not None
     assert phases.exists()
     assert phases.read_text().split() == ["pre-start", "post-start"]
+
+
+@pytest.mark.parametrize("more", ["agent: 1", "vga: std,clipboard=vnc", "vga: qxl", "agent: 1\nmachine: q35"])
+async def test_every_scsi_controller_fits_beside_sata_and_the_agents(node: Node, more: str) -> None:
+    drives = "".join(
+        f"{key}: none,media=cdrom\n" for key in ("sata0", *(f"scsi{n}" for n in range(0, 31, 7)))
+    )
+    await configure(node, f"memory: 32\n{drives}{more}\n")
+    await node.manager.start(100)

@@ -12,6 +12,7 @@ from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices import BUSES
 from kvorum.guests.qemu.firmware import compact
 from kvorum.guests.qemu.iothreads import served_by, threads
+from kvorum.guests.qemu.peripherals import has_virtio_serial
 from kvorum.storage import protocol_of
 
 _SCSI_CONTROLLERS = {
@@ -161,9 +162,27 @@ def controllers(config: GuestConfig) -> Iterator[str]:
         per_controller = 31 if wide else 7
         for number in sorted({int(key[4:]) // per_controller for key in scsi}):
             name = "virtioscsi" if wide else "scsihw"
-            yield f"{model},id={name}{number},bus=pci.0,addr={hex(5 + number)}{many}"
-    if any(key.startswith("sata") for key in keys):
+            yield f"{model},id={name}{number},bus=pci.0,addr={_scsi_address(config, number)}{many}"
+    if _has_sata(config):
         yield "ahci,id=ahci0,bus=pci.0,addr=0x7"
+
+
+def _has_sata(config: GuestConfig) -> bool:
+    return any(key.startswith("sata") for key in config.bus_disks)
+
+
+def _scsi_address(config: GuestConfig, number: int) -> str:
+    """Returns the address of a SCSI controller on pci.0.
+
+    The controllers count up from 0x5. The SATA controller uses 0x7, and the agents' virtio-serial controller
+    uses 0x8. A SCSI controller moves to a spare address only if the guest has that other device, so that all
+    other guests keep their hardware.
+    """
+    if number == 2 and _has_sata(config):
+        return "0x1c"
+    if number == 3 and has_virtio_serial(config):
+        return "0x1d"
+    return hex(5 + number)
 
 
 def disk_device(config: GuestConfig, key: str, disk: Disk, has_medium: bool) -> str:

@@ -80,6 +80,12 @@ def _tpm(config: GuestConfig, fd: int | None) -> Iterator[str]:
     yield from ("-device", "tpm-tis,tpmdev=tpmdev")
 
 
+def has_virtio_serial(config: GuestConfig) -> bool:
+    """Returns whether the guest has a virtio-serial controller, for the guest agent or the SPICE agents."""
+    agent = config.agent.enabled and config.agent.type == "virtio"
+    return bool(agent or config.vga.clipboard or spice.wanted(config))
+
+
 def _agents(config: GuestConfig) -> Iterator[str]:
     """Returns the arguments for the virtio-serial ports that the SPICE agents in the guest use.
 
