@@ -9,7 +9,7 @@ import shutil
 import signal
 from collections.abc import AsyncIterator
 from pathlib import Path
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import guests_world
 import pytest
@@ -18,6 +18,8 @@ from guests_world import MemoryStore, Node
 from kvorum.core.errors import NoQuorum
 from kvorum.guests.errors import GuestError, GuestLocked, StartFailed
 from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.qemu import usb
+from kvorum.guests.qemu.nic.arguments import Link
 from kvorum.guests.qemu.process import left_over
 from kvorum.guests.status.statistics import read_records
 from kvorum.storage import StorageError
@@ -307,3 +309,18 @@ async def test_every_scsi_controller_fits_beside_sata_and_the_agents(node: Node,
     )
     await configure(node, f"memory: 32\n{drives}{more}\n")
     await node.manager.start(100)
+
+
+async def test_a_start_that_cannot_create_its_sockets_closes_taps_and_usb_devices(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    starter, (tap, device) = node.manager.starter, os.pipe()
+    monkeypatch.setattr(starter.resources, "open_links", AsyncMock(return_value={"net0": Link((tap,))}))
+    monkeypatch.setattr(usb, "open_all", lambda config: {"usb0": device})
+    monkeypatch.setattr(starter.files, "listen", Mock(side_effect=OSError("no space left")))
+    await configure(node, SMALL)
+    with pytest.raises(OSError, match="no space left"):
+        await node.manager.start(100)
+    for descriptor in (tap, device):
+        with pytest.raises(OSError, match="Bad file descriptor"):
+            os.fstat(descriptor)

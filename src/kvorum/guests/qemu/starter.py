@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import logging
 import os
+import socket
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
@@ -143,9 +144,10 @@ class QemuStarter:
         await asyncio.to_thread(check_installed, config)
         links = await self.resources.open_links(config)
         devices = {} if only_disks else await self._usb(config, links)
-        sockets = self.files.listen(config.vmid, socket_names(config))
+        sockets: dict[str, socket.socket] = {}
         begun: list[Process] = []
         try:
+            sockets = self.files.listen(config.vmid, socket_names(config))
             if announcer is not None:
                 announcer.hold(config.nics, links)
             numbers = {name: server.fileno() for name, server in sockets.items()}
