@@ -22,7 +22,7 @@ from kvorum.guests.change import Changes, ConfigChange
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError, QmpError
 from kvorum.guests.methods.disks import ImportParameters, import_disk
-from kvorum.guests.qemu import usb
+from kvorum.guests.qemu import plug, usb
 from kvorum.guests.qemu.qmp import Monitor
 from kvorum.interface import Context, Identity, Services
 from kvorum.storage import Storages
@@ -558,3 +558,37 @@ async def test_deleting_the_balloon_target_gives_the_guest_all_its_memory(
     await change(node, {}, "balloon")
     execute.assert_any_await("balloon", {"value": 32 << 20})
     assert "balloon" not in config(node).settings and not config(node).pending
+
+
+@pytest.mark.parametrize(
+    ("accelerator", "releases", "left", "said"),
+    [
+        ("kvm", True, 2, "keeps its 2 CPUs"),
+        ("kvm", False, 3, "now has 3 CPUs instead of 4"),
+        ("tcg", True, 3, "now has 3 CPUs instead of 4"),
+    ],
+)
+async def test_a_failed_cpu_hotplug_is_undone_or_names_the_real_number(
+    monkeypatch: pytest.MonkeyPatch, accelerator: str, releases: bool, left: int, said: str
+) -> None:
+    slots: list[dict[str, object]] = [{"type": "cpu", "props": {"core-id": n}} for n in range(4)]
+    for number in (0, 1):
+        slots[number]["qom-path"] = str(number)
+
+    async def execute(command: str, arguments: Any = None) -> object:
+        if command == "device_add":
+            if arguments["core-id"] == 3:
+                raise QmpError("no more CPUs")
+            slots[arguments["core-id"]]["qom-path"] = str(arguments["core-id"])
+        return [dict(slot) for slot in slots]
+
+    async def unplug(monitor: Monitor, device: str) -> None:
+        if not releases:
+            raise GuestError("the guest refused")
+        del slots[int(device)]["qom-path"]
+
+    monkeypatch.setattr(plug, "unplug", unplug)
+    monitor = AsyncMock(execute=execute)
+    with pytest.raises(GuestError, match=f"{said}.*no more CPUs"):
+        await plug.change_cpus(monitor, 4, accelerator)
+    assert await plug.cpu_count(monitor) == left

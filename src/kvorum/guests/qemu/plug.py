@@ -75,7 +75,8 @@ async def remove(monitor: Monitor, command: str, arguments: dict[str, object]) -
 async def change_cpus(monitor: Monitor, wanted: int, accelerator: str) -> None:
     """Change the number of CPUs.
 
-    If the guest doesn't release a CPU, restores the previous number and raises ``GuestError``.
+    If a CPU can't be added or removed, restores the previous number as far as possible. Then raises
+    ``GuestError``, which names the number of CPUs that the guest has.
     """
     slots = await _cpu_slots(monitor)
     had = sum("qom-path" in slot for slot in slots)
@@ -93,12 +94,25 @@ async def change_cpus(monitor: Monitor, wanted: int, accelerator: str) -> None:
         for slot in reversed(slots[wanted:had]):
             await unplug(monitor, str(slot["qom-path"]))
     except GuestError as error:
+        with contextlib.suppress(GuestError):
+            await _restore_cpus(monitor, had, accelerator)
+        has = had
         with contextlib.suppress(QmpError):
-            for slot in (await _cpu_slots(monitor))[:had]:
-                if "qom-path" not in slot:
-                    await _plug_cpu(monitor, slot)
+            has = await cpu_count(monitor)
+        state = f"keeps its {had} CPUs" if has == had else f"now has {has} CPUs instead of {wanted}"
         kind = RemovalRequested if isinstance(error, RemovalRequested) else GuestError
-        raise kind(f"vcpus: the VM keeps its {had} CPUs: {error}") from error
+        raise kind(f"vcpus: the VM {state}: {error}") from error
+
+
+async def _restore_cpus(monitor: Monitor, had: int, accelerator: str) -> None:
+    """Return to ``had`` CPUs after a failed change. Without KVM, added CPUs stay. Raises ``GuestError``."""
+    slots = await _cpu_slots(monitor)
+    for slot in slots[:had]:
+        if "qom-path" not in slot:
+            await _plug_cpu(monitor, slot)
+    for slot in reversed(slots[had:]):
+        if "qom-path" in slot and accelerator != "tcg":
+            await unplug(monitor, str(slot["qom-path"]))
 
 
 async def cpu_count(monitor: Monitor) -> int:
