@@ -59,3 +59,19 @@ def test_a_folder_that_may_not_be_searched_does_not_stop_the_search(
         finally:
             os._exit(2)
     assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
+
+
+@pytest.mark.parametrize(
+    ("emulated", "expected"),
+    [('echo > "$0.turn"; exec sleep 60', "kvm"), ("exit 85", "tcg")],
+    ids=["the node is busy", "KVM hangs"],
+)
+async def test_a_late_guest_counts_against_kvm_only_if_emulation_is_faster(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, emulated: str, expected: str
+) -> None:
+    qemu = tmp_path / "qemu"
+    os.mkfifo(tmp_path / "qemu.turn")
+    qemu.write_text(f'#!/bin/sh\ncase "$4" in kvm) read _ < "$0.turn"; exit 85;; *) {emulated};; esac\n')
+    qemu.chmod(0o755)
+    monkeypatch.setattr(os, "access", lambda path, mode: True)
+    assert (await accelerator.probe(str(qemu), "kvm", 0.01)).name == expected

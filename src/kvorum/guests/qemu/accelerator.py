@@ -20,6 +20,8 @@ from pathlib import Path
 import msgspec
 
 DEADLINE_S = 3.0
+BUSY_S = 10.0
+"""The longest extra time that the test gets on a busy node."""
 _EXIT_PORT = 0x501
 _PROBE_VALUE = 0x2A
 _PROBE_STATUS = _PROBE_VALUE << 1 | 1  # QEMU, hw/misc/debugexit.c
@@ -62,7 +64,7 @@ async def find(binary: str, cache: Path) -> Accelerator:
 async def probe(binary: str, accelerator: str = "kvm", deadline_s: float = DEADLINE_S) -> Accelerator:
     """Test an accelerator by running a tiny guest with it. If it fails, returns ``tcg`` with the reason.
 
-    The test suite passes ``tcg`` as the accelerator.
+    The KVM test may take longer than ``deadline_s`` on a busy node.
     """
     if accelerator == "kvm" and not os.access("/dev/kvm", os.R_OK | os.W_OK):
         return Accelerator("tcg", "this node has no /dev/kvm, or QEMU may not open it")
@@ -80,20 +82,36 @@ async def probe(binary: str, accelerator: str = "kvm", deadline_s: float = DEADL
             )
         except OSError as error:
             return Accelerator("tcg", f"'{binary}' can't be run: {error.strerror}")
+        ending = asyncio.create_task(process.communicate())
         try:
-            async with asyncio.timeout(deadline_s):
-                _, errors = await process.communicate()
-        except TimeoutError:
-            return Accelerator("tcg", f"KVM could not start a guest in 64-bit mode within {deadline_s:g} s")
+            await asyncio.wait({ending}, timeout=deadline_s)
+            if not ending.done() and accelerator == "kvm":
+                await _wait_while_busy(binary, ending)
+            if not ending.done():
+                late = f"KVM could not start a guest in 64-bit mode within {deadline_s:g} s"
+                return Accelerator("tcg", late)
         finally:
             if process.returncode is None:
                 process.kill()
-                async with asyncio.timeout(10.0):
-                    await process.communicate()
+            async with asyncio.timeout(10.0):
+                _, errors = await ending
     if process.returncode == _PROBE_STATUS:
         return Accelerator(accelerator)
     lines = errors.decode(errors="replace").strip().splitlines()
     return Accelerator("tcg", f"KVM does not work: {lines[-1] if lines else f'status {process.returncode}'}")
+
+
+async def _wait_while_busy(binary: str, ending: asyncio.Task[tuple[bytes, bytes]]) -> None:
+    """Wait for a late KVM test for as long as the same guest needs without KVM, at most ``BUSY_S``.
+
+    A busy node delays both guests, so KVM gets more time. If only KVM hangs, the wait is short.
+    """
+    emulated = asyncio.create_task(probe(binary, "tcg", BUSY_S))
+    try:
+        await asyncio.wait((ending, emulated), return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        emulated.cancel()
+        await asyncio.gather(emulated, return_exceptions=True)
 
 
 def firmware() -> bytes:
