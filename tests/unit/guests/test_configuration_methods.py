@@ -157,3 +157,14 @@ async def test_every_disk_that_joins_a_replication_is_checked(replicated: World,
         else:
             move = {"node": "n1", "vmid": 101, "disk": "scsi0", "target-vmid": 100, "target-disk": "scsi1"}
             await disks.move(replicated.context, disks.MoveParameters.model_validate(move))
+
+
+@pytest.mark.parametrize("key", ["scsi99", "scsi31", "ide4", "sata6", "virtio16", "scsi01"])
+async def test_a_target_disk_that_no_vm_can_have_is_refused(replicated: World, key: str) -> None:
+    image, before = replicated.root / "vz/images/101/vm-101-disk-0.raw", replicated.images
+    given: dict[str, object] = {"source": str(image), "storage": "local", "format": "raw", "target-disk": key}
+    with pytest.raises(ParameterError, match=f"'{key}' is out of range"):
+        await replicated.do(disks.import_disk, given)
+    with pytest.raises(ParameterError, match=f"'{key}' is out of range"):
+        await replicated.do(disks.move, {"disk": "scsi0", "target-vmid": 101, "target-disk": key})
+    assert replicated.images == before

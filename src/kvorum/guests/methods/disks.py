@@ -10,7 +10,7 @@ from pydantic import BeforeValidator, Field
 
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.guests.change import ConfigChange
-from kvorum.guests.config import Disk
+from kvorum.guests.config import Disk, options
 from kvorum.guests.config.boot import joined
 from kvorum.guests.config.devices import BUSES
 from kvorum.guests.config.drives import free_key, is_disk_key
@@ -184,6 +184,8 @@ def _reassign(ctx: Context, p: MoveParameters) -> Work:
         raise ParameterError(
             {"target-vmid": "a reassigned disk is not copied; leave out delete, format and bwlimit"}
         )
+    if p.target_disk:
+        _check_range(p.target_disk)
     wanted = Reassignment(
         vmid=p.vmid,
         key=p.disk,
@@ -257,6 +259,8 @@ async def import_disk(ctx: Context, p: ImportParameters) -> Work:
         raise ParameterError(
             {"target-disk": f"'{wanted}' is not a disk; write {', '.join(BUSES)}, then a number"}
         )
+    if wanted:
+        _check_range(wanted)
     kind = storages.get(p.storage)
     if wanted:
         guest_replication(ctx).check_drives(p.vmid, {wanted: f"{p.storage}:0"})
@@ -295,6 +299,14 @@ async def import_disk(ctx: Context, p: ImportParameters) -> Work:
             await changes_of(ctx).make(p.vmid, attach, who=who, say=log.line)
 
     return Work("imgcopy", str(p.vmid), run)
+
+
+def _check_range(key: str) -> None:
+    """Raise ``ParameterError`` if no guest can have the ``target-disk`` ``key``, such as ``scsi99``."""
+    try:
+        options.option(key)
+    except ValueError as error:
+        raise ParameterError({"target-disk": str(error)}) from None
 
 
 def _is_volume_key(key: str) -> bool:
