@@ -12,12 +12,14 @@ from method_world import World
 from kvorum.core.errors import Conflict, ParameterError
 from kvorum.guests.config import Disk, GuestConfig, options
 from kvorum.guests.config.drives import is_disk_key, kept_volumes, taken_up
+from kvorum.guests.errors import GuestError
 from kvorum.guests.methods import configuration, disks
 from kvorum.guests.methods.configuration import ConfigParameters
 from kvorum.guests.methods.parameters import emptied, settings_of
 from kvorum.guests.preconditions import check_drives
 from kvorum.guests.registry import Registry
 from kvorum.guests.replicated import GuestReplication
+from kvorum.guests.snapshots import tree
 from kvorum.guests.volumes.creation import generated
 
 CONFIG = GuestConfig.parse(
@@ -168,3 +170,30 @@ async def test_a_target_disk_that_no_vm_can_have_is_refused(replicated: World, k
     with pytest.raises(ParameterError, match=f"'{key}' is out of range"):
         await replicated.do(disks.move, {"disk": "scsi0", "target-vmid": 101, "target-disk": key})
     assert replicated.images == before
+
+
+@pytest.mark.parametrize("way", ["delete", "import", "move", "rollback"])
+async def test_a_new_unused_disk_does_not_overwrite_an_invalid_line(tmp_path: Path, way: str) -> None:
+    world, invalid = World(tmp_path), "local:100/vm-100-disk-7.raw,colour=red"
+    await world.setup()
+    volume = await world.node.storages.get("local").allocate(100, 1 << 20, "raw")
+    await world.store.write("nodes/n1/qemu-server/100.conf", f"scsi0: {volume}\nunused0: {invalid}\n")
+    after = world.node.manager.registry.config(100)
+    assert "unused0" in after.unread
+    if way == "import":
+        image = str(tmp_path / "vz/images/100/vm-100-disk-0.raw")
+        await world.do(disks.import_disk, {"source": image, "storage": "local", "format": "raw"})
+        after = world.node.manager.registry.config(100)
+    elif way == "delete":
+        after = after.changed({}, frozenset({"scsi0"}))
+    elif way == "move":
+        after = after.keep(after.disks["scsi0"])
+    else:
+        after = tree._keeping(after, [Disk.parse("local:100/vm-100-disk-1.raw")])
+    assert after.unread == {"unused0": invalid} and list(after.unused) == ["unused1"]
+
+
+async def test_a_reassigned_disk_does_not_overwrite_an_invalid_line(replicated: World) -> None:
+    await replicated.store.write("nodes/n1/qemu-server/101.conf", "unused0: local:101/a.raw,colour=red\n")
+    with pytest.raises(GuestError, match="VM 101 already has 'unused0'"):
+        await replicated.do(disks.move, {"disk": "scsi0", "target-vmid": 101, "target-disk": "unused0"})

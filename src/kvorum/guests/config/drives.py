@@ -132,18 +132,20 @@ def owned(vmid: int, disk: Disk) -> VolumeId | None:
 
 
 def kept_volumes(
-    settings: Mapping[str, str], delete: Iterable[str], made: Mapping[str, str]
+    settings: Mapping[str, str], delete: Iterable[str], made: Mapping[str, str], taken: Iterable[str] = ()
 ) -> dict[str, str]:
     """Returns new ``unused`` settings for the volumes of drives that are removed or replaced.
 
     ``delete`` contains the keys that are removed from ``settings``, and ``made`` contains the new values.
+    ``taken`` contains further keys that must not be overwritten, such as those of invalid lines.
     """
     kept: dict[str, str] = {}
+    used = {*settings, *made, *taken}
     attached, going = _attached(made), frozenset(delete)
     for key, disk in _drives(settings).items():
         gone = key in going or (key in made and Disk.parse(made[key]).file != disk.file)
         if gone and disk.volume is not None and not disk.is_cdrom and disk.file not in attached:
-            kept[free_key("unused", {**settings, **kept})] = disk.file
+            kept[free_key("unused", {*used, *kept})] = disk.file
     return kept
 
 

@@ -114,12 +114,17 @@ class GuestConfig:
         """
         foreign = {key for key, disk in self.disks.items() if is_foreign(self.vmid, disk)}
         own = {key: value for key, value in self.settings.items() if key not in foreign}
-        kept = kept_volumes(own, delete - destroy, changes)
+        kept = kept_volumes(own, delete - destroy, changes, self.unread)
         return self.edit({**changes, **kept}, delete | taken_up(self.settings, changes))
 
     def keep(self, disk: Disk) -> GuestConfig:
         """Add a drive's volume as ``unused``."""
-        return self.edit({free_key("unused", self.settings): disk.file})
+        return self.edit({self.free_unused: disk.file})
+
+    @property
+    def free_unused(self) -> str:
+        """The first free ``unusedN`` key. The key of an invalid line is not free: it may name a volume."""
+        return free_key("unused", {*self.settings, *self.unread})
 
     def applied(self) -> GuestConfig:
         """Returns the configuration with its pending changes applied.

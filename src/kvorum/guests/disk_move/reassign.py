@@ -66,7 +66,7 @@ def check(source: GuestConfig, target: GuestConfig, move: Reassignment, runs: fr
         )
     if needing := snapshots_with(source, volume):
         raise GuestError(f"{move.key}: snapshot '{needing[0]}' needs '{volume}'; delete its snapshots first")
-    if move.target_key in target.settings or move.target_key in target.pending.changes:
+    if move.target_key in {*target.settings, *target.unread, *target.pending.changes}:
         raise GuestError(f"VM {target.vmid} already has '{move.target_key}'; choose another --target-disk")
     if source.vmid in runs and not move.key.startswith("unused"):
         raise GuestError(

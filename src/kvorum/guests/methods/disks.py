@@ -13,7 +13,7 @@ from kvorum.guests.change import ConfigChange
 from kvorum.guests.config import Disk, options
 from kvorum.guests.config.boot import joined
 from kvorum.guests.config.devices import BUSES
-from kvorum.guests.config.drives import free_key, is_disk_key
+from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.configuration import changes_of
 from kvorum.guests.methods.parameters import GuestPath, SkipLock, words
@@ -279,7 +279,7 @@ async def import_disk(ctx: Context, p: ImportParameters) -> Work:
             )
             config = manager.registry.config(p.vmid)
             running = manager.running(p.vmid) is not None
-            key = wanted if wanted and not running else free_key("unused", config.settings)
+            key = wanted if wanted and not running else config.free_unused
             size = await kind.size(made)
             disk = (
                 Disk(str(made), {})

@@ -18,7 +18,7 @@ from enum import Enum
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.drives import free_key, is_disk_key, is_foreign, owned, readable
+from kvorum.guests.config.drives import is_disk_key, is_foreign, owned, readable
 from kvorum.guests.config.pending import SECTION, Pending
 from kvorum.guests.config.reading import read
 from kvorum.guests.errors import GuestConfigError, GuestError
@@ -307,6 +307,6 @@ def _keeping(config: GuestConfig, drives: Iterable[Disk]) -> GuestConfig:
     named = {disk.file for disk in (*config.disks.values(), *config.unused.values(), *waiting)}
     for disk in drives:
         if disk.file not in named and owned(config.vmid, disk) is not None:
-            config = config.edit({free_key("unused", config.settings): disk.file})
+            config = config.keep(disk)
             named.add(disk.file)
     return config
