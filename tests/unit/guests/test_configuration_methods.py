@@ -197,3 +197,22 @@ async def test_a_reassigned_disk_does_not_overwrite_an_invalid_line(replicated: 
     await replicated.store.write("nodes/n1/qemu-server/101.conf", "unused0: local:101/a.raw,colour=red\n")
     with pytest.raises(GuestError, match="VM 101 already has 'unused0'"):
         await replicated.do(disks.move, {"disk": "scsi0", "target-vmid": 101, "target-disk": "unused0"})
+
+
+async def test_a_snapshot_is_shown_with_its_own_description_and_other_sections_are_none(
+    tmp_path: Path,
+) -> None:
+    world = World(tmp_path)
+    text = (
+        "#now\n[PENDING]\ncores: 4\n[special:cloudinit]\nname: a\n[one]\n#then\ncores: 2\n[two]\ncores: 3\n"
+    )
+    await world.store.write("nodes/n1/qemu-server/100.conf", text)
+
+    async def shown(snapshot: str | None) -> object:
+        asked = configuration.ReadParameters(node="n1", vmid=100, snapshot=snapshot)
+        return (await configuration.read(world.context, asked)).get("description")
+
+    assert [await shown(name) for name in (None, "one", "two")] == ["now\n", "then\n", None]
+    for name in ("PENDING", "special:cloudinit"):
+        with pytest.raises(GuestError, match=f"snapshot '{name}' does not exist"):
+            await shown(name)

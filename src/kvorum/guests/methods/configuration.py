@@ -38,6 +38,7 @@ from kvorum.guests.qemu.nic.arguments import Link
 from kvorum.guests.registry import Registry
 from kvorum.guests.replicated import guest_replication
 from kvorum.guests.restoring import RestoreOptions, Restoring
+from kvorum.guests.snapshots import tree
 from kvorum.guests.volumes.creation import Making, generated, new_identity
 from kvorum.guests.volumes.unfinished import CREATE_LOCK, Unfinished
 from kvorum.interface import (
@@ -168,10 +169,12 @@ async def read(ctx: Context, p: ReadParameters) -> dict[str, object]:
     config = registry.config(p.vmid)
     if p.snapshot:
         settings = _at(config, p.snapshot).settings
+        description = config.document.section_description(p.snapshot)
     else:
+        description = config.document.description
         settings = config.settings if p.current else config.applied().settings
     trouble = {"kvorum-trouble": config.trouble} if config.trouble else {}
-    return {**shown_settings(settings, config.document.description), **trouble, "digest": file.digest}
+    return {**shown_settings(settings, description), **trouble, "digest": file.digest}
 
 
 @method("GET", f"{_BASE}/pending", permission=Privilege("/vms/{vmid}", "VM.Audit"), where=Where.NODE,
@@ -280,9 +283,7 @@ async def show_command(ctx: Context, p: ShowCommandParameters) -> list[str | lis
 
 def _at(config: GuestConfig, snapshot: str) -> GuestConfig:
     """Returns the configuration stored in a snapshot. Raises ``GuestError`` if there is no such snapshot."""
-    if snapshot not in config.document.sections:
-        raise GuestError(f"snapshot '{snapshot}' does not exist")
-    settings = {key: setting.value for key, setting in config.document.settings(snapshot).items()}
+    settings = tree.snapshot(config, snapshot).settings
     return GuestConfig.parse(config.vmid, "", config.document.file).edit(settings)
 
 
