@@ -17,10 +17,11 @@ if TYPE_CHECKING:  # loaded by ``connect``, because pveproxy imports this module
 _SERVICE = "org.freedesktop.systemd1"
 _PATH = "/org/freedesktop/systemd1"
 _MANAGER = "org.freedesktop.systemd1.Manager"
+_ANSWER_S = 30.0
 
 
 class SystemdError(KvorumError):
-    """systemd refused a request, or a job failed. The message says what failed."""
+    """systemd refused a request or did not answer it, or a job failed. The message says what failed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -233,8 +234,13 @@ class Systemd:
             signature=signature,
             body=list(body),
         )
-        async with asyncio.timeout(30.0):
-            reply = await self._bus.call(message)
+        try:
+            async with asyncio.timeout(_ANSWER_S):
+                reply = await self._bus.call(message)
+        except TimeoutError:
+            raise SystemdError(
+                f"systemd did not answer {member} within {_ANSWER_S:g} s; see 'journalctl _PID=1'"
+            ) from None
         if reply is None or reply.message_type is not MessageType.METHOD_RETURN:
             text = reply.body[0] if reply is not None and reply.body else "no answer"
             raise SystemdError(f"systemd: {member}: {text}")
