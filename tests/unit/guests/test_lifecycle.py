@@ -324,3 +324,18 @@ async def test_a_start_that_cannot_create_its_sockets_closes_taps_and_usb_device
     for descriptor in (tap, device):
         with pytest.raises(OSError, match="Bad file descriptor"):
             os.fstat(descriptor)
+
+
+async def test_a_later_daemon_keeps_a_guest_that_was_reset_while_paused(node: Node) -> None:
+    await configure(node, SMALL)
+    await node.manager.start(100)
+    await node.manager.suspend(100)
+    async with node.manager.need_running(100).monitor.listen("RESET") as events:
+        await node.manager.reset(100)
+        await events.next(10)
+    await node.manager.detach()
+    node.manager = GuestManager(node.store, node.manager.starter)
+    await node.manager.attach()
+    assert await node.manager.need_running(100).refresh() == "prelaunch"
+    await node.manager.resume(100)
+    assert await node.manager.need_running(100).refresh() == "running"

@@ -19,6 +19,8 @@ import contextlib
 import logging
 from collections.abc import Awaitable, Callable
 
+import msgspec
+
 from kvorum.core.errors import DeadlineExceeded, KvorumError, NoQuorum
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError, GuestLocked
@@ -305,7 +307,9 @@ class GuestManager:
         """Reset the guest, as if its reset button had been pressed."""
         async with self.exclusive(vmid, "reset"):
             self.check_lock(vmid, skiplock)
-            await self.need_running(vmid).monitor.execute("system_reset")
+            guest = self.need_running(vmid)
+            self.starter.note(guest, msgspec.structs.replace(guest.record, may_wait=True))
+            await guest.monitor.execute("system_reset")
 
     async def suspend(self, vmid: int, *, skiplock: bool = False) -> None:
         """Pause the guest and keep its memory. Does nothing if it is paused."""
@@ -362,9 +366,9 @@ class GuestManager:
         Only a QEMU that has not yet begun to run its guest is stopped. Returns whether QEMU was stopped. Call
         this only after QEMU has answered, so that ``guest.status`` is valid.
         """
-        frozen = guest.config.flag("freeze")
+        may_wait = guest.record.may_wait or guest.config.flag("freeze")
         if guest.record.incoming or not (
-            guest.status == "inmigrate" or (guest.status == "prelaunch" and not frozen)
+            guest.status == "inmigrate" or (guest.status == "prelaunch" and not may_wait)
         ):
             return False
         await guest.stop("the daemon that was starting it has died")

@@ -190,7 +190,7 @@ class Incoming:
         if session.request.running and guest.status != "running":
             await guest.resume()
         self._manager.starter.note(
-            guest, msgspec.structs.replace(guest.record, incoming=False, begun=time.time())
+            guest, msgspec.structs.replace(guest.record, incoming=False, begun=time.time(), may_wait=True)
         )
 
     async def _close(self, session: Session) -> None:

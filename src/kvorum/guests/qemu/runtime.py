@@ -59,6 +59,11 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the guest must still be resumed, because an operation such as a snapshot may have paused it."""
     leaving: tuple[str, ...] = ()
     """The keys of devices that the guest was asked to release and has not released yet, such as ``net0``."""
+    may_wait: bool = False
+    """Whether the status ``prelaunch`` is no sign of an interrupted start.
+
+    QEMU also enters this status when a paused guest is reset, and a migration carries it to the target node.
+    """
 
 
 def found_record(vmid: int, pid: int) -> RunRecord:
