@@ -50,7 +50,7 @@ class QmpRefused(QmpError):
 
 
 class QmpLost(QmpError):
-    """The connection to QEMU ended, because QEMU has ended or is ending."""
+    """The connection to QEMU was lost. Usually QEMU has ended or is ending, but it may still run."""
 
 
 class QmpLate(QmpError, DeadlineExceeded):

@@ -30,7 +30,7 @@ async def start_in_order(
 
     async def one(vmid: int, log: TaskLog) -> None:
         if manager.running(vmid) is not None:
-            log.line(f"VM {vmid} runs already")
+            log.line(f"VM {vmid} is already running")
             return
         owner = manager.registry.owner(vmid)
         if owner not in (None, manager.store.node):

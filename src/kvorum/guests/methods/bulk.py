@@ -98,7 +98,7 @@ class StopAll(_OfNode):
     commands=(Command("pvenode startall"),),
 )
 async def start_all(ctx: Context, p: StartAll) -> Work:
-    """Start all VMs and containers located on this node (by default only those with onboot=1)."""
+    """Start all VMs on this node (by default only those with onboot=1)."""
     manager = ctx.service(GuestManager)
     every = p.force or p.vms is not None
     wanted = [vmid for vmid in _chosen(ctx, p, "VM.PowerMgmt") if every or starts_at_boot(manager, vmid)]
@@ -123,7 +123,7 @@ async def start_all(ctx: Context, p: StartAll) -> Work:
     commands=(Command("pvenode stopall"),),
 )
 async def stop_all(ctx: Context, p: StopAll) -> Work:
-    """Stop all VMs and Containers."""
+    """Stop all VMs on this node."""
     manager = ctx.service(GuestManager)
     awake = [vmid for vmid in _chosen(ctx, p, "VM.PowerMgmt") if manager.running(vmid) is not None]
 
@@ -160,7 +160,7 @@ async def suspend_all(ctx: Context, p: SuspendAll) -> Work:
     commands=(Command("pvenode migrateall", "target"),),
 )
 async def migrate_all(ctx: Context, p: MigrateAll) -> Work:
-    """Migrate all VMs and Containers. Running VMs keep running."""
+    """Migrate all VMs of this node. Running VMs keep running."""
     manager, who = ctx.service(GuestManager), ctx.identity.name
     here = _chosen(ctx, p, "VM.Migrate")
     if p.target == ctx.store.node:

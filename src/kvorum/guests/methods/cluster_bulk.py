@@ -204,7 +204,7 @@ async def _start(manager: GuestManager, vmid: int, log: TaskLog) -> None:
     elif running.status == "paused":
         await manager.resume(vmid)
     else:
-        log.line(f"VM {vmid} runs already")
+        log.line(f"VM {vmid} is already running")
 
 
 async def _shut_down(manager: GuestManager, p: Part, log: TaskLog) -> None:

@@ -135,7 +135,8 @@ def _check_node(ctx: Context, key: str, value: str) -> None:
     """Raise ``PermissionDenied`` if only root may set or remove this value, and the caller is not root."""
     if is_root(ctx) or not _root_only(key, value):
         return
-    raise PermissionDenied(f"only root can change '{key}'" + (f" where it is '{value}'" if value else ""))
+    what = f"set or remove '{key}: {value}'" if value else f"change '{key}'"
+    raise PermissionDenied(f"only root can {what}; ask root to make this change")
 
 
 def _root_only(key: str, value: str) -> bool:

@@ -81,7 +81,10 @@ def _check_source(ctx: Context, vmid: int, key: str, volume: VolumeId) -> None:
     """Check that the caller may use a volume as ``import-from``."""
     if (kind := content(volume)) not in ("images", "import"):
         raise ParameterError(
-            {key: f"import-from: '{volume}' is of the content '{kind}'; allowed: images, import"}
+            {
+                key: f"import-from: '{volume}' has the content type '{kind}'; choose a volume of the type "
+                f"'images' or 'import'"
+            }
         )
     if kind == "images":
         check_volume(ctx, vmid, volume, COPY)

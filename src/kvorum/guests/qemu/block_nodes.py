@@ -79,4 +79,6 @@ def _inserted_in(devices: Iterable[Mapping[str, Any]], key: str) -> Mapping[str,
         # efidisk0 is matched by its node name, because its device (/machine/system.flash1) has no id.
         if inserted and (qdev == key or f"/{key}/" in qdev or inserted["node-name"] in names(key)):
             return dict(inserted)
-    raise GuestError(f"QEMU has no disk '{key}' yet: the disk is added at the next start of the VM")
+    raise GuestError(
+        f"the running VM has no disk '{key}'; if its configuration has one, stop and start the VM"
+    )

@@ -86,7 +86,7 @@ class Subscription:
             event = await self.queue.get()
         if event is None:
             self.queue.put_nowait(None)
-            raise QmpLost(f"{self._who}: QEMU has ended: the connection to it was closed")
+            raise QmpLost(f"{self._who}: the connection to QEMU was lost; QEMU may have ended")
         return event
 
     async def until(self, wanted: Callable[[Event], bool], deadline_s: float) -> Event:
@@ -171,7 +171,7 @@ class Monitor:
         is gone, and ``QmpLate`` if the deadline passes.
         """
         if self.closed.is_set():
-            raise QmpLost(f"{self.name}: QEMU has ended")
+            raise QmpLost(f"{self.name}: the connection to QEMU was lost; QEMU may have ended")
         if self._late and not oob and deadline_s >= DEADLINE_S:
             deadline_s = max(deadline_s, self._late_since + PATIENCE_S - time.monotonic())
         end = time.monotonic() + deadline_s
@@ -193,7 +193,7 @@ class Monitor:
         except ExecuteError as error:
             raise QmpRefused(f"{self.name}: QEMU refused '{command}': {error}", error.error_class) from error
         except (QMPError, OSError, EOFError) as error:
-            raise QmpLost(f"{self.name}: QEMU ended during '{command}'") from error
+            raise QmpLost(f"{self.name}: the connection to QEMU was lost during '{command}'") from error
 
     async def give(self, descriptor: int, command: str, arguments: Mapping[str, object]) -> Any:
         """Pass a file descriptor to QEMU with ``getfd`` or ``add-fd``. The caller's descriptor stays open.
