@@ -44,15 +44,20 @@ async def look(store: Store, port: int = PORT) -> Reachability:
 def gateways_of(links: Iterable[Link]) -> list[str]:
     """Returns the default gateways without duplicates.
 
-    A link-local address includes the name of its interface, as in ``fe80::1%eth0``.
+    A link-local IPv6 address includes the name of its interface, as in ``fe80::1%eth0``.
     """
     return list(
         dict.fromkeys(
-            f"{gateway}%{link.name}" if ipaddress.ip_address(gateway).is_link_local else gateway
+            f"{gateway}%{link.name}" if _needs_interface(gateway) else gateway
             for link in links
             for gateway in link.gateways
         )
     )
+
+
+def _needs_interface(gateway: str) -> bool:
+    address = ipaddress.ip_address(gateway)
+    return address.version == 6 and address.is_link_local
 
 
 async def _connects(address: str, port: int) -> bool:

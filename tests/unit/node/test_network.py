@@ -5,6 +5,7 @@ from __future__ import annotations
 from ipaddress import ip_interface
 
 from kvorum.node.network import Address, Link, read, rows, wanted
+from kvorum.node.network_probe import gateways_of
 
 LINKS = [
     Link(1, "lo", loopback=True, addresses=(Address(ip_interface("127.0.0.1/8")),)),
@@ -58,3 +59,8 @@ def test_the_kernels_own_list_is_read() -> None:
     loopback = next(link for link in read() if link.loopback)
     assert loopback.name == "lo"
     assert rows(read()) == [row for row in rows(read()) if row["iface"] != "lo"]
+
+
+def test_only_a_link_local_ipv6_gateway_is_named_with_its_interface() -> None:
+    link = Link(2, "eth0", gateways=("169.254.0.1", "192.0.2.1", "fe80::1", "2001:db8::1"))
+    assert gateways_of([link]) == ["169.254.0.1", "192.0.2.1", "fe80::1%eth0", "2001:db8::1"]
