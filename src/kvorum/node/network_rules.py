@@ -7,19 +7,21 @@ already in use. The rules come from the kernel (netdevice(7)), IEEE 802.1Q (VLAN
 
 from __future__ import annotations
 
+import contextlib
 import ipaddress
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from kvorum.core.errors import ParameterError
-from kvorum.node.interfaces import Interfaces, key_of
+from kvorum.node.interfaces import Block, Interfaces, key_of
 
 NAME_MAX = 15
 """The maximum length of an interface name: IFNAMSIZ in linux/if.h, minus the final zero byte."""
 _VLAN_NAME = re.compile(r"(?P<raw>\S+)\.(?P<tag>\d{1,4})|vlan(?P<alone>\d{1,4})")
 _HASHED = frozenset({"balance-xor", "802.3ad", "balance-tlb"})
 _WITH_PRIMARY = frozenset({"active-backup", "balance-tlb", "balance-alb"})
+_Address = ipaddress.IPv4Interface | ipaddress.IPv6Interface
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,36 +176,58 @@ def _check_parts(
 def _check_addresses(file: Interfaces, name: str) -> None:
     """Refuse an unusable address or gateway on an interface.
 
-    The address must not be the network address or the broadcast address of its subnet. The gateway must
-    differ from the interface's address. It must also be in the same subnet, or be link-local.
+    An address must not be the network address or the broadcast address of its subnet.
     """
-    for block in file.stanzas(name):
-        options = {key_of(key): value for key, value in block.options}
-        suffix = "6" if block.family == "inet6" else ""
-        try:
-            address = ipaddress.ip_interface(options.get("address", ""))
-        except ValueError:
-            continue
-        network, last = address.network, 31 if address.version == 4 else 127
-        if network.prefixlen < last and (
-            address.ip == network.network_address
-            or (address.version == 4 and address.ip == network.broadcast_address)
-        ):
-            raise ParameterError(
-                {f"cidr{suffix}": f"'{address}' is not a host address in its network {network}"}
-            )
-        if not (gateway := options.get("gateway")):
-            continue
-        try:
-            via = ipaddress.ip_address(gateway)
-        except ValueError:
-            via = None
-        if via is None or via.version != address.version:
-            raise ParameterError({f"gateway{suffix}": f"'{gateway}' is not an IPv{address.version} address"})
-        if via == address.ip:
-            raise ParameterError({f"gateway{suffix}": f"'{gateway}' is the address of this interface itself"})
-        if via not in network and not via.is_link_local and network.prefixlen <= last - 1:
-            raise ParameterError({f"gateway{suffix}": f"'{gateway}' is not in the network {network}"})
+    for family, suffix in (("inet", ""), ("inet6", "6")):
+        stanzas = [block for block in file.stanzas(name) if block.family == family]
+        addresses = [address for block in stanzas for address in _addresses(block)]
+        for address in addresses:
+            network = address.network
+            if not _is_point_to_point(address) and (
+                address.ip == network.network_address
+                or (address.version == 4 and address.ip == network.broadcast_address)
+            ):
+                raise ParameterError(
+                    {f"cidr{suffix}": f"'{address}' is not a host address in its network {network}"}
+                )
+        for block in stanzas:
+            gateway = {key_of(key): value for key, value in block.options}.get("gateway")
+            if gateway and _addresses(block):
+                _check_gateway(gateway, addresses, f"gateway{suffix}")
+
+
+def _check_gateway(gateway: str, addresses: Sequence[_Address], parameter: str) -> None:
+    """Refuse a gateway that an interface with these addresses can't use.
+
+    The gateway must differ from all the addresses. It must be in the subnet of one of them, or be link-local.
+    """
+    try:
+        via = ipaddress.ip_address(gateway)
+    except ValueError:
+        via = None
+    own = [address for address in addresses if via is not None and address.version == via.version]
+    if via is None or not own:
+        raise ParameterError({parameter: f"'{gateway}' is not an IPv{addresses[0].version} address"})
+    if any(via == address.ip for address in own):
+        raise ParameterError({parameter: f"'{gateway}' is the address of this interface itself"})
+    if not via.is_link_local and not any(via in each.network or _is_point_to_point(each) for each in own):
+        networks = " or ".join(dict.fromkeys(str(address.network) for address in own))
+        raise ParameterError({parameter: f"'{gateway}' is not in the network {networks}"})
+
+
+def _addresses(block: Block) -> list[_Address]:
+    """Returns the valid addresses of a stanza."""
+    found = []
+    for key, value in block.options:
+        if key_of(key) == "address":
+            with contextlib.suppress(ValueError):
+                found.append(ipaddress.ip_interface(value))
+    return found
+
+
+def _is_point_to_point(address: _Address) -> bool:
+    """Returns whether an address's subnet has only one or two addresses, as /31 and /32 have."""
+    return address.network.num_addresses <= 2
 
 
 def _user(file: Interfaces, name: str, but: str) -> str:

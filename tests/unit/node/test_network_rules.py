@@ -167,3 +167,28 @@ def test_a_vlan_is_known_by_its_options_or_by_its_name() -> None:
     assert vlan_of("vlan5", {"vlan-raw-device": "eno1"}) == Vlan(5, "eno1")
     assert vlan_of("x", {"vlan-raw-device": "eno1", "vlan-id": "7"}) == Vlan(7, "eno1")
     assert vlan_of("eno1", {}) is None
+
+
+@pytest.mark.parametrize("between", ["", "iface eno2 inet static\n"])
+@pytest.mark.parametrize(
+    ("given", "sentence"),
+    [
+        ({"gateway": "192.0.2.1"}, ""),
+        ({"gateway": "198.51.100.1"}, ""),
+        ({"gateway": "192.0.2.5"}, "address of this interface itself"),
+        ({"gateway": "198.51.100.5"}, "address of this interface itself"),
+        ({"gateway": "203.0.113.1"}, "not in the network 192.0.2.0/24 or 198.51.100.0/24"),
+        ({"cidr": "192.0.2.0/24"}, "not a host address"),
+    ],
+)
+def test_all_addresses_of_an_interface_are_checked(
+    between: str, given: dict[str, str], sentence: str
+) -> None:
+    text = f"iface eno2 inet static\n\taddress 192.0.2.5/24\n{between}\taddress 198.51.100.5/24\n"
+    file = change(Interfaces.parse(text), "eno2", {"type": "eth", **given})
+    if not sentence:
+        check(file, "eno2", "eth", PRESENT)
+        return
+    with pytest.raises(ParameterError) as refused:
+        check(file, "eno2", "eth", PRESENT)
+    assert sentence in refused.value.errors[next(iter(given))]
