@@ -189,7 +189,8 @@ class Interfaces:
             drop = gone if first else gone - _OFTEN
             said = comments if first or comments is None else ""
             new_method = method if first or method != "static" else block.method
-            changed[id(block)] = _changed(block, new_method, mine, drop, said)
+            new = _changed(block, new_method, mine, drop, said)
+            changed[id(block)] = new if block is self.blocks[-1] else _set_apart(new)
         return Interfaces(tuple(changed.get(id(block), block) for block in self.blocks))
 
     def without_stanza(self, name: str, family: str) -> Interfaces:
@@ -295,6 +296,13 @@ def _directly_above(found: list[str]) -> list[str]:
     above = found[at:]
     del found[at:]
     return above
+
+
+def _set_apart(block: Block) -> Block:
+    """Add a blank line below a stanza if its last comment would otherwise belong to the next stanza."""
+    if block.below or not _directly_above(list(block.lines)):
+        return block
+    return replace(block, below=(ending(block.lines[0]),))
 
 
 def _is_comment(line: str) -> bool:

@@ -105,3 +105,18 @@ def test_an_interface_that_is_made_and_deleted_leaves_the_file_as_it_was(text: s
     made = made.with_automatic("vmbr9", True)
     assert made.render() != text
     assert made.without("vmbr9").render() == text
+
+
+@pytest.mark.parametrize(
+    "following", ["iface eth1 inet manual\n", "# next\nauto eth1\niface eth1 inet manual\n"]
+)
+def test_a_comment_stays_with_its_interface_if_the_next_stanza_follows_directly(following: str) -> None:
+    plain = Interfaces.parse(f"iface eth0 inet manual\n{following}")
+    noted = Interfaces.parse(f"iface eth0 inet manual\n#uplink\n\tmtu 9000\n{following}")
+    for changed in (
+        plain.with_stanza("eth0", "inet", "manual", {}, comments="uplink\n"),
+        noted.with_stanza("eth0", "inet", "manual", {}, ["mtu"]),
+    ):
+        again = Interfaces.parse(changed.render())
+        assert again.stanzas("eth0")[0].comments == "uplink\n"
+        assert again.without("eth0").render() == following
