@@ -153,21 +153,32 @@ class NetworkChange:
         try:
             await self._put_back(old, command, log)
         except KvorumError as error:
-            raise KvorumError(
-                f"{why}. The old file was restored, but could not be loaded: {error}; run 'ifreload -a' "
-                "on the node"
-            ) from error
+            raise KvorumError(f"{why}; {error}") from error
         if failure is not None:
             raise KvorumError(f"{why}; the old configuration was restored, and the change is still pending")
 
     async def _put_back(self, old: str, command: str | None, log: TaskLog) -> None:
-        """Restore the old file.
+        """Restore the old file and load it. Raises ``KvorumError``.
 
-        The backup is removed last, so that the daemon can repeat an interrupted restore at its next start.
+        The backup is removed last, so that the daemon can repeat an interrupted restore at its next start. It
+        is also removed if ifreload fails, because the next start would overwrite the administrator's repairs.
         """
-        await durable.in_thread(self._files.write, CURRENT, old)
-        if command is not None:
-            await _run(command, log)
+        try:
+            if await asyncio.to_thread(self._files.read, CURRENT) != old:
+                await durable.in_thread(self._files.write, CURRENT, old)
+        except KvorumError as error:
+            raise KvorumError(
+                f"the old file could not be restored: {error}; on the node, move /etc/{BEFORE} to "
+                f"/etc/{CURRENT}, then run 'ifreload -a'"
+            ) from error
+        try:
+            if command is not None:
+                await _run(command, log)
+        except (KvorumError, OSError) as error:
+            await durable.in_thread(self._files.remove, BEFORE)
+            raise KvorumError(
+                f"the old file was restored, but could not be loaded: {error}; run 'ifreload -a' on the node"
+            ) from error
         await durable.in_thread(self._files.remove, BEFORE)
 
     def _keep(self, wanted: str | None) -> None:

@@ -120,16 +120,42 @@ async def test_a_reload_that_fails_loads_the_old_file_again_and_keeps_the_change
     assert (world.found(), world.loaded) == (TAKEN_BACK, [NEW, OLD])
 
 
-async def test_an_old_configuration_that_can_not_be_loaded_stays_noted_for_the_next_start(
-    world: World,
+@pytest.mark.parametrize("at_start", [False, True])
+async def test_a_repair_by_hand_after_a_failed_rollback_survives_the_next_start(
+    world: World, at_start: bool
 ) -> None:
     world.fails_on = {NEW, OLD}
+    if at_start:
+        world.files.write("network/interfaces.before", OLD)
+        world.files.write("network/interfaces", NEW)
+    work = world.change.recover() if at_start else world.change.apply(NEW, Lines(), remote=False)
     with pytest.raises(KvorumError, match=r"could not be loaded: .*run 'ifreload -a' on the node"):
-        await world.change.apply(NEW, Lines(), remote=False, confirm_s=0.2)
-    assert world.found() == {**TAKEN_BACK, "interfaces.before": OLD}
-    world.fails_on = set()
+        await work
+    assert world.found() == TAKEN_BACK
+    world.files.write("network/interfaces", "# repaired\n")
     await world.change.recover()
-    assert (world.found(), world.loaded[-1]) == (TAKEN_BACK, OLD)
+    assert world.files.read("network/interfaces") == "# repaired\n"
+
+
+async def test_a_new_file_that_can_not_be_written_leaves_no_backup(world: World) -> None:
+    file = world.files.etc / "network/interfaces"
+    file.symlink_to(file.rename(world.files.etc / "elsewhere"))
+    with pytest.raises(KvorumError, match="is a link"):
+        await world.change.apply(NEW, Lines(), remote=False)
+    assert world.found() == TAKEN_BACK
+
+
+async def test_an_old_file_that_can_not_be_written_stays_in_the_backup(world: World) -> None:
+    def cut_off(loaded: str) -> Reachability:
+        if loaded == NEW:
+            file = world.files.etc / "network/interfaces"
+            file.symlink_to(file.rename(world.files.etc / "elsewhere"))
+        return Reachability(gateway=loaded == OLD)
+
+    world.reachability = cut_off
+    with pytest.raises(KvorumError, match=r"could not be restored: .*/etc/network/interfaces\.before"):
+        await world.change.apply(NEW, Lines(), remote=False, confirm_s=0)
+    assert world.found()["interfaces.before"] == OLD
 
 
 async def test_a_stopped_task_brings_the_old_configuration_back(world: World) -> None:
