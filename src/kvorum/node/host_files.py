@@ -8,6 +8,7 @@ an error that names the link's target.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import datetime
 import errno
 import hashlib
@@ -160,6 +161,7 @@ class HostFiles:
                 f"/etc/{name} is a link to '{file.readlink()}'; use the program that manages that file"
             )
         beside = file.with_name(f".{file.name}.new")
+        touched = False
         try:
             file.parent.mkdir(parents=True, exist_ok=True)
             mode = file.stat().st_mode & 0o777 if file.exists() else 0o644
@@ -173,23 +175,32 @@ class HostFiles:
             except OSError as error:
                 if error.errno != errno.EBUSY:  # EBUSY: the file is a mount point, as in containers
                     raise
-                file.write_bytes(data)
+                with file.open("wb") as stream:
+                    touched = True
+                    stream.write(data)
                 beside.unlink()
+            touched = True
             durable.sync_folder(file.parent)
         except OSError as error:
-            beside.unlink(missing_ok=True)
-            raise _refused(name, error) from error
+            with contextlib.suppress(OSError):
+                beside.unlink()
+            raise _refused(name, error, touched=touched) from error
 
     def remove(self, name: str) -> None:
         """Remove a file if it exists."""
         file = self.etc / name
         try:
             file.unlink()
-            durable.sync_folder(file.parent)
         except FileNotFoundError:
             return
         except OSError as error:
-            raise _refused(name, error) from error
+            raise KvorumError(f"can't remove /etc/{name}: {error.strerror}") from error
+        try:
+            durable.sync_folder(file.parent)
+        except OSError as error:
+            raise KvorumError(
+                f"/etc/{name} was removed, but its folder could not be saved to disk: {error.strerror}"
+            ) from error
 
 
 def digest(text: str) -> str:
@@ -231,5 +242,6 @@ def _resolver_setting(line: str) -> tuple[str, str]:
     return word, re.split(r"[\s;#]", value)[0] if word == "nameserver" else " ".join(value.split())
 
 
-def _refused(name: str, error: OSError) -> KvorumError:
-    return KvorumError(f"can't write /etc/{name}: {error.strerror}; nothing was changed")
+def _refused(name: str, error: OSError, *, touched: bool = False) -> KvorumError:
+    state = "the file may have been changed, so check it" if touched else "the file was not changed"
+    return KvorumError(f"can't write /etc/{name}: {error.strerror}; {state}")

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 from pathlib import Path
 
 import pytest
 from node_world import context
 
+from kvorum.core import durable
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.interface import Context
 from kvorum.node.host_files import HostFiles
@@ -100,3 +102,19 @@ def test_a_failed_write_is_reported_and_leaves_nothing(tmp_path: Path) -> None:
     with pytest.raises(KvorumError, match="can't write /etc/hosts"):
         HostFiles(tmp_path).set_hosts("x")
     assert [each.name for each in tmp_path.iterdir()] == ["hosts"]
+
+
+def test_an_error_says_whether_the_file_was_changed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*given: object) -> None:
+        raise OSError(errno.EIO, "Input/output error")
+
+    host = HostFiles(tmp_path)
+    monkeypatch.setattr(durable, "sync_folder", fail)
+    with pytest.raises(KvorumError, match="may have been changed"):
+        host.write("hosts", "new\n")
+    monkeypatch.setattr(Path, "replace", fail)
+    with pytest.raises(KvorumError, match="the file was not changed"):
+        host.write("hosts", "newer\n")
+    assert host.read("hosts") == "new\n"
+    with pytest.raises(KvorumError, match="was removed, but"):
+        host.remove("hosts")
