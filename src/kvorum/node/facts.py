@@ -23,7 +23,8 @@ _SECURE_BOOT = _EFI / "efivars" / "SecureBoot-8be4df61-93ca-11d2-aa0d-00e098032b
 class Sampler:
     """Measures this node repeatedly. The CPU usage is the average since the previous sample."""
 
-    def __init__(self) -> None:
+    def __init__(self, accelerator: str = "") -> None:
+        self._accelerator = accelerator
         self._times = psutil.cpu_times()
         self.record = self.sample()
 
@@ -41,6 +42,7 @@ class Sampler:
             maxdisk=root.f_blocks * root.f_frsize,
             uptime=uptime_s(),
             version=kvorum.__version__,
+            accelerator=self._accelerator,
             wait=cpu_fraction(_waiting_and_total(self._times), _waiting_and_total(times)),
             features=features.own(kvorum.__version__).features,
         )

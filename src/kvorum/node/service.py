@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
+from kvorum.guests import GuestManager
 from kvorum.interface import Services
 from kvorum.node import edited_files, network_probe, realm_sync, record
 from kvorum.node.facts import Sampler
@@ -30,7 +31,8 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
 
     The history is saved to disk when the context ends.
     """
-    sampler = Sampler()
+    guests = services.find(GuestManager)
+    sampler = Sampler(guests.starter.facts.accelerator if guests is not None else "")
     recorder = Recorder(store, sampler, Databases(paths.run / "rrd", paths.state / "rrd"))
     control = ServiceControl()
     services.add(Sampler, sampler)

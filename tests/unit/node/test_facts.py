@@ -2,9 +2,17 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+from unittest.mock import Mock
+
 import pytest
 
-from kvorum.node import facts, record
+from kvorum.core.paths import Paths
+from kvorum.guests import GuestManager
+from kvorum.interface import Services
+from kvorum.node import facts, record, service
+from kvorum.node.host_files import HostFiles
+from kvorum.store.memory import MemoryStore
 
 
 def test_cpu_use_is_the_share_of_busy_time_between_two_counts() -> None:
@@ -36,3 +44,16 @@ def test_the_status_adds_up() -> None:
     rootfs = status["rootfs"]
     assert isinstance(rootfs, dict)
     assert rootfs["used"] + rootfs["free"] == rootfs["total"]
+
+
+@pytest.mark.parametrize("accelerator", ["kvm", "tcg"])
+async def test_the_status_names_the_accelerator_of_the_guests(
+    accelerator: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(service, "HostFiles", lambda: HostFiles(tmp_path))
+    services, manager = Services(), Mock()
+    manager.starter.facts.accelerator = accelerator
+    services.add(GuestManager, manager)
+    async with service.running(services, MemoryStore("n1"), Paths._make(tmp_path for _ in Paths._fields)):
+        sample = services.get(facts.Sampler).sample()
+    assert facts.status(sample)["kvorum"] == {"accelerator": accelerator}
