@@ -36,6 +36,12 @@ class LostNodes:
         self._since = {name: min(self._since.get(name, now), now) for name in silent}
         return {name for name, since in self._since.items() if name in told or now - since >= LOST_AFTER_S}
 
+    def forget_online(self, membership: Membership) -> None:
+        """Reset the waiting time of the nodes that are online."""
+        for member in membership.members:
+            if member.online:
+                self._since.pop(member.name, None)
+
 
 class LostQuorum:
     """Decides whether this node reports a loss of quorum.

@@ -41,11 +41,13 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     services.add(Notifier, notifier)
     conditions = Conditions(store, notifier.tell)
     services.add(Conditions, conditions)
-    _register(conditions, store)
+    lost = cluster_state.LostNodes()
+    _register(conditions, store, lost)
     work = [
         keep_running("notifications", deliveries.run),
         keep_running("conditions of the cluster", conditions.run),
         keep_running("lost quorum", lambda: _watch_quorum(store, notifier)),
+        keep_running("returning nodes", lambda: _watch_returns(store, lost)),
     ]
     async with cancelled_on_exit(*work):
         yield
@@ -60,9 +62,13 @@ async def _watch_quorum(store: Store, notifier: Notifier) -> None:
         await asyncio.sleep(INTERVAL_S)
 
 
-def _register(conditions: Conditions, store: Store) -> None:
-    lost = cluster_state.LostNodes()
+async def _watch_returns(store: Store, lost: cluster_state.LostNodes) -> None:
+    """Tell ``lost`` when a node returns. The checks can't do so, because that node may take them over."""
+    async for membership in store.watch_membership():
+        lost.forget_online(membership)
 
+
+def _register(conditions: Conditions, store: Store, lost: cluster_state.LostNodes) -> None:
     async def nodes(told: Collection[str], now: float) -> Collection[str]:
         return lost.look(store.membership, told, now)
 

@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import AsyncIterator, Collection
+from dataclasses import dataclass, field
+from pathlib import Path
 
+import pytest
 from guests_world import NodeView
 
-from kvorum.notifications import Event
+from kvorum.core.paths import Paths
+from kvorum.interface import Services
+from kvorum.notifications import Event, service
 from kvorum.notifications.cluster_state import (
     LOST_AFTER_S,
     LostNodes,
@@ -20,7 +25,7 @@ from kvorum.notifications.cluster_state import (
 from kvorum.notifications.conditions import Conditions, speaks
 from kvorum.notifications.wording import notification
 from kvorum.storage import StorageRecord
-from kvorum.store import Member, Membership
+from kvorum.store import ClusterLog, Member, Membership
 from kvorum.store.memory import MemoryStore
 
 
@@ -110,3 +115,44 @@ def test_a_storage_is_reported_once_until_it_has_room_again() -> None:
     assert full_storages({"n1": [storage("local", 87)]}, {"local n1"}) == {"local n1"}
     assert full_storages({"n1": [storage("local", 84)]}, {"local n1"}) == set()
     assert full_storages({}, {"local n1"}) == {"local n1"}, "its node is off"
+
+
+@dataclass
+class Daemon:
+    """The notification service of node n2, with a clock that the test sets."""
+
+    store: MemoryStore = field(default_factory=lambda: MemoryStore("n2", cluster("n1", "n2", "n3")))
+    services: Services = field(default_factory=Services)
+    told: list[Event] = field(default_factory=list)
+    now: float = 0.0
+
+    async def tell(self, event: Event) -> None:
+        self.told.append(event)
+
+    async def sees(self, *online: str, at: float) -> None:
+        self.now = at
+        self.store.set_membership(cluster(*online))
+        for _ in range(10):  # let the service's tasks see the change
+            await asyncio.sleep(0)
+        if speaks(self.store.membership, "n2"):
+            await self.services.get(Conditions).check("node-lost")
+
+
+@pytest.fixture
+async def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Daemon]:
+    made = Daemon()
+    made.services.add(ClusterLog, ClusterLog(made.store, "test"))
+    conditions = Conditions(made.store, made.tell, clock=lambda: made.now)
+    monkeypatch.setattr(service, "Conditions", lambda store, tell: conditions)
+    async with service.running(made.services, made.store, Paths._make(tmp_path for _ in Paths._fields)):
+        made.services.add(Conditions, conditions)
+        yield made
+
+
+async def test_each_reboot_of_the_lowest_node_gets_the_full_waiting_time(daemon: Daemon) -> None:
+    await daemon.sees("n2", "n3", at=0)
+    await daemon.sees("n1", "n2", "n3", at=60)
+    await daemon.sees("n2", "n3", at=1000)
+    assert not daemon.told
+    await daemon.sees("n2", "n3", at=1000 + LOST_AFTER_S)
+    assert [event.fields for event in daemon.told] == [{"hostname": "n1"}]
