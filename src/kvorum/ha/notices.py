@@ -13,6 +13,7 @@ from kvorum.store import Store
 
 def register(conditions: Conditions, store: Store) -> None:
     """Register the conditions ``fencing`` and ``ha-error``."""
+    homes: dict[str, str] = {}  # the node of each failed guest, as of the last check
 
     async def fenced(told: Collection[str], now: float) -> Collection[str]:
         status = _status(store)
@@ -22,14 +23,16 @@ def register(conditions: Conditions, store: Store) -> None:
 
     async def failed(told: Collection[str], now: float) -> Collection[str]:
         status = _status(store)
-        return (
-            told
-            if status is None
-            else {s for s, each in status.resources.items() if each.state == State.ERROR}
-        )
+        if status is None:
+            return told
+        homes.clear()
+        homes.update({s: each.node for s, each in status.resources.items() if each.state == State.ERROR})
+        return set(homes)
 
-    conditions.add("fencing", fenced, _fencing)
-    conditions.add("ha-error", failed, lambda sids: _error(store, sids))
+    conditions.add("fencing", fenced, _fencing, node_of=lambda node: node)
+    conditions.add(
+        "ha-error", failed, lambda sids: _error(store, sids), node_of=lambda sid: homes.get(sid, "")
+    )
 
 
 def _fencing(nodes: Sequence[str]) -> Event:

@@ -116,8 +116,13 @@ def storage_full(keys: Sequence[str], records: Mapping[str, Sequence[StorageReco
             {"storage": name, "node": node, "percent": int(share * 100), "free": record.maxdisk - record.disk,
              "total": record.maxdisk}
         )  # fmt: skip
-    node = keys[0].partition(" ")[2]
+    node = node_of_storage(keys[0])
     return Event("storage-full", "warning", {"hostname": node} if node else {}, {"storages": storages})
+
+
+def node_of_storage(key: str) -> str:
+    """Returns the node in a storage's key, or "" for a shared storage."""
+    return key.partition(" ")[2]
 
 
 def _shares(records: Mapping[str, Sequence[StorageRecord]]) -> dict[str, tuple[float, StorageRecord]]:

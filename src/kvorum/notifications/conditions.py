@@ -46,6 +46,7 @@ Make = Callable[[Sequence[str]], Event]
 class _Condition:
     look: Look
     make: Make
+    node_of: Callable[[str], str]
 
 
 class Conditions:
@@ -70,9 +71,13 @@ class Conditions:
         self._conditions: dict[str, _Condition] = {}
         self._changed = asyncio.Event()
 
-    def add(self, name: str, look: Look, make: Make) -> None:
-        """Register a condition."""
-        self._conditions[name] = _Condition(look, make)
+    def add(self, name: str, look: Look, make: Make, node_of: Callable[[str], str] = lambda each: "") -> None:
+        """Register a condition.
+
+        ``node_of`` returns the node that an object belongs to. Each node's objects get an event of their own,
+        so that a matcher can choose by ``hostname``.
+        """
+        self._conditions[name] = _Condition(look, make, node_of)
 
     async def run(self) -> None:
         """Check the conditions until cancelled."""
@@ -106,8 +111,12 @@ class Conditions:
         changed = {**told, name: now}
         data = msgspec.json.encode({key: value for key, value in changed.items() if value})
         await self._store.transact([Write(FILE, data)], [Expect.as_read(FILE, file)], who="root@pam")
-        if new := [each for each in now if each not in before]:
-            await self._tell(condition.make(new))
+        by_node: dict[str, list[str]] = {}
+        for each in now:
+            if each not in before:
+                by_node.setdefault(condition.node_of(each), []).append(each)
+        for event in [condition.make(new) for new in by_node.values()]:
+            await self._tell(event)
 
     async def _watch(self) -> None:
         async for change in self._store.watch():

@@ -75,9 +75,17 @@ def _register(conditions: Conditions, store: Store, lost: cluster_state.LostNode
     async def storages(told: Collection[str], now: float) -> Collection[str]:
         return cluster_state.full_storages(read_records(store), told)
 
-    conditions.add("node-lost", nodes, lambda names: cluster_state.node_lost(names, store.membership))
     conditions.add(
-        "storage-full", storages, lambda keys: cluster_state.storage_full(keys, read_records(store))
+        "node-lost",
+        nodes,
+        lambda names: cluster_state.node_lost(names, store.membership),
+        node_of=lambda name: name,
+    )
+    conditions.add(
+        "storage-full",
+        storages,
+        lambda keys: cluster_state.storage_full(keys, read_records(store)),
+        node_of=cluster_state.node_of_storage,
     )
 
 

@@ -39,3 +39,28 @@ async def test_fenced_nodes_and_failed_guests_are_reported_once() -> None:
     await conditions.check("ha-error")
     await manager_says("unknown", "error")
     assert len(told) == 2, "a record that can't be read changes nothing"
+
+
+async def test_each_node_gets_its_own_event() -> None:
+    store, told = MemoryStore("n1"), list[Event]()
+
+    async def tell(event: Event) -> None:
+        told.append(event)
+
+    conditions = Conditions(store, tell)
+    notices.register(conditions, store)
+    homes = {"vm:100": "n2", "vm:101": "n3", "vm:102": "n2"}
+    status = {
+        "node_status": {"n2": "fence", "n3": "fence"},
+        "service_status": {sid: {"state": "error", "node": node} for sid, node in homes.items()},
+    }
+    await store.transact([MakeDirectory("ha")])
+    await store.write("ha/manager_status", json.dumps(status))
+    for name in ("fencing", "ha-error"):
+        await conditions.check(name)
+    assert [(event.fields["hostname"], event.data.get("vmid")) for event in told] == [
+        ("n2", None),
+        ("n3", None),
+        ("n2", "100, 102"),
+        ("n3", "101"),
+    ]

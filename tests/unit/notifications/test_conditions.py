@@ -156,3 +156,24 @@ async def test_each_reboot_of_the_lowest_node_gets_the_full_waiting_time(daemon:
     assert not daemon.told
     await daemon.sees("n2", "n3", at=1000 + LOST_AFTER_S)
     assert [event.fields for event in daemon.told] == [{"hostname": "n1"}]
+
+
+async def test_nodes_that_are_lost_together_each_get_an_event(daemon: Daemon) -> None:
+    await daemon.sees("n2", at=0)
+    await daemon.sees("n2", at=LOST_AFTER_S)
+    assert [(event.fields["hostname"], event.data["node"]) for event in daemon.told] == [
+        ("n1", "n1"),
+        ("n3", "n3"),
+    ]
+
+
+async def test_full_storages_get_one_event_for_each_node(
+    daemon: Daemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    records = {
+        "n1": [storage("a", 95), storage("b", 95), storage("nas", 95, shared=True)],
+        "n3": [storage("a", 95)],
+    }
+    monkeypatch.setattr(service, "read_records", lambda store: records)
+    await daemon.services.get(Conditions).check("storage-full")
+    assert daemon.told == [storage_full(keys, records) for keys in (["a n1", "b n1"], ["a n3"], ["nas"])]
