@@ -137,6 +137,11 @@ def encoded(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
 
 
+def name_of(text: str) -> str:
+    """Returns the name of a stored header or secret, which may have been written by hand."""
+    return _lenient(text)[0]
+
+
 def names(texts: Sequence[str]) -> list[str]:
     """Returns the names of headers or secrets for the API, without their values."""
-    return [f"name={_lenient(text)[0]}" for text in texts]
+    return [f"name={name_of(text)}" for text in texts]

@@ -145,3 +145,14 @@ async def test_a_mail_target_keeps_a_recipient() -> None:
         with pytest.raises(ParameterError, match="set an address"):
             await api("PUT", change, name, delete="mailto-user")
     await api("PUT", change, "team", delete="mailto-user", mailto="max@example.com")
+
+
+@pytest.mark.parametrize("written", ["name=channel,value=not base64!", "channel: plain"])
+async def test_a_webhook_with_a_secret_written_by_hand_can_be_changed(written: str) -> None:
+    api = Api()
+    first, more = f"name=channel,value={b64('one')}", f"name=more,value={b64('two')}"
+    await api("POST", "endpoints/webhook", "ntfy", method="post", url="https://example.com", secret=first)
+    file = "priv/notifications.cfg"
+    await api.store.write(file, api.text(file).replace(first, written))
+    await api("PUT", "endpoints/webhook/{name}", "ntfy", secret=["name=channel", more])
+    assert api.text(file) == f"webhook: ntfy\n\tsecret {written}\n\tsecret {more}\n"

@@ -224,7 +224,7 @@ def _secrets(type: str, given: dict[str, Any], target: Entry | None) -> tuple[st
     found = given.pop(SECRETS.get(type, ""), None)
     if found is None or isinstance(found, str):
         return None if found is None else (found,)
-    before = {webhook.named(text)[0]: text for text in target.secrets()} if target is not None else {}
+    before = {webhook.name_of(text): text for text in target.secrets()} if target is not None else {}
     texts = []
     for text in found:
         name, value = webhook.named(text)
