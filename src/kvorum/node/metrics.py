@@ -14,28 +14,28 @@ from prometheus_client.registry import Collector
 from kvorum.node.resources import Snapshot
 
 _NODE = (
-    ("cpu_usage_ratio", "cpu", "Share of all cores in use."),
-    ("cpu_wait_ratio", "wait", "Share of time in which cores stood idle for disks."),
-    ("cpus", "maxcpu", "Cores of the node."),
+    ("cpu_usage_ratio", "cpu", "CPU usage of the node; 1 means that all cores are busy."),
+    ("cpu_wait_ratio", "wait", "Fraction of the CPU time spent waiting for I/O."),
+    ("cpus", "maxcpu", "Number of logical CPUs of the node."),
     ("memory_used_bytes", "mem", "Memory in use."),
-    ("memory_size_bytes", "maxmem", "Memory of the node."),
+    ("memory_size_bytes", "maxmem", "Total memory of the node."),
     ("root_used_bytes", "disk", "Space in use on the root file system."),
     ("root_size_bytes", "maxdisk", "Size of the root file system."),
     ("uptime_seconds", "uptime", "Seconds since the node booted."),
 )
 _GUEST = (
-    ("cpu_usage_ratio", "cpu", "Share of the guest's own CPUs in use."),
-    ("cpus", "cpus", "CPUs of the guest."),
+    ("cpu_usage_ratio", "cpu", "CPU usage of the guest; 1 means that all its CPUs are busy."),
+    ("cpus", "cpus", "Number of virtual CPUs of the guest."),
     ("memory_used_bytes", "mem", "Memory in use."),
-    ("memory_size_bytes", "maxmem", "Memory of the guest."),
+    ("memory_size_bytes", "maxmem", "Total memory of the guest."),
     ("disk_size_bytes", "maxdisk", "Size of the guest's disks."),
     ("uptime_seconds", "uptime", "Seconds since the guest was started."),
 )
 _GUEST_COUNTERS = (
-    ("disk_read_bytes", "diskread", "Read from disks since the guest was started."),
-    ("disk_written_bytes", "diskwrite", "Written to disks since the guest was started."),
-    ("network_receive_bytes", "netin", "Received since the guest was started."),
-    ("network_transmit_bytes", "netout", "Sent since the guest was started."),
+    ("disk_read_bytes", "diskread", "Bytes read from disks since the guest was started."),
+    ("disk_written_bytes", "diskwrite", "Bytes written to disks since the guest was started."),
+    ("network_receive_bytes", "netin", "Bytes received from the network since the guest was started."),
+    ("network_transmit_bytes", "netout", "Bytes sent to the network since the guest was started."),
 )
 
 
@@ -56,11 +56,11 @@ def text(snapshot: Snapshot, node: str) -> str:
 
 def _cluster(snapshot: Snapshot) -> Iterator[Metric]:
     membership = snapshot.membership
-    quorate = GaugeMetricFamily("kvorum_quorate", "Whether changes are possible here.")
+    quorate = GaugeMetricFamily("kvorum_quorate", "Whether this node has quorum.")
     quorate.add_metric([], int(membership.quorate))
     yield quorate
-    online = GaugeMetricFamily("kvorum_member_online", "Whether a node is a member now.", labels=["node"])
-    votes = GaugeMetricFamily("kvorum_member_votes", "Votes of a node.", labels=["node"])
+    online = GaugeMetricFamily("kvorum_member_online", "Whether the node is online.", labels=["node"])
+    votes = GaugeMetricFamily("kvorum_member_votes", "Number of votes of the node.", labels=["node"])
     for member in membership.members:
         online.add_metric([member.name], int(member.online))
         votes.add_metric([member.name], member.votes)
@@ -76,7 +76,7 @@ def _node(snapshot: Snapshot, node: str) -> Iterator[Metric]:
         metric = GaugeMetricFamily(f"kvorum_node_{name}", help, labels=["node"])
         metric.add_metric([node], getattr(record, field))
         yield metric
-    version = GaugeMetricFamily("kvorum_node_info", "The version that runs.", labels=["node", "version"])
+    version = GaugeMetricFamily("kvorum_node_info", "The node's Kvorum version.", labels=["node", "version"])
     version.add_metric([node, record.version], 1)
     yield version
 
@@ -96,9 +96,9 @@ def _own(snapshot: Snapshot, node: str) -> Iterator[Metric]:
             yield metric
     storages = list(snapshot.storages.get(node, ()))
     for name, field, help in (
-        ("up", "available", "Whether the storage answers."),
-        ("used_bytes", "disk", "Space in use."),
-        ("size_bytes", "maxdisk", "Space in all."),
+        ("up", "available", "Whether the storage is available."),
+        ("used_bytes", "disk", "Space in use on the storage."),
+        ("size_bytes", "maxdisk", "Total size of the storage."),
     ):
         metric = GaugeMetricFamily(f"kvorum_storage_{name}", help, labels=["node", "storage"])
         for storage in storages:

@@ -110,7 +110,7 @@ class NetworkChange:
             if not await asyncio.to_thread((self._files.etc / BEFORE).exists):
                 await durable.in_thread(self._forget_applied)
                 return
-            _log.warning("/etc/%s: applying it was interrupted; restoring the old configuration", CURRENT)
+            _log.warning("a change of /etc/%s was interrupted; restoring the old configuration", CURRENT)
             old = await asyncio.to_thread(self._files.read, BEFORE)
             await self._put_back(old, _find(IFRELOAD), _DaemonLog())
 
@@ -234,7 +234,7 @@ async def _run(command: str, log: TaskLog, names: Collection[str] = ()) -> None:
     for line in lines:
         if (match := _ERROR.match(line)) and match["name"] in names:
             raise KvorumError(f"ifreload could not set up '{match['name']}': {match['why']}")
-    log.warn(f"ifreload ended with status {status}, but reported no interface")
+    log.warn(f"ifreload ended with status {status}, but reported no error for a configured interface")
 
 
 def _make_room_for_lock() -> None:

@@ -91,7 +91,7 @@ class Conditions:
                     except KvorumError as error:
                         log.info("notifications: can't check '%s': %s", name, error)
                     except Exception:
-                        log.exception("notifications: '%s'", name)
+                        log.exception("notifications: the check '%s' failed", name)
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(INTERVAL_S):
                         await self._changed.wait()

@@ -123,12 +123,12 @@ def _parse(template: str) -> _Block:
             stack.append(_Block(name, arguments))
         elif tag.startswith("/"):
             if len(stack) == 1 or stack[-1].name != tag[1:].strip():
-                raise TemplateError(f"'{{{{{tag}}}}}' ends no block")
+                raise TemplateError(f"'{{{{{tag}}}}}' has no matching opening tag")
             block = stack.pop()
             stack[-1].add(block)
         elif tag == "else":
             if len(stack) == 1 or stack[-1].otherwise is not None:
-                raise TemplateError("'{{else}}' belongs to no block")
+                raise TemplateError("'{{else}}' is outside a block, or appears twice in one")
             stack[-1].otherwise = []
         elif match["tag"] is not None and not tag.startswith("!"):
             stack[-1].add(_Output(tag, False))
@@ -196,12 +196,12 @@ def _evaluate(expression: str, scopes: Sequence[Mapping[str, object]]) -> object
     while at < len(expression.rstrip()):
         match = _WORD.match(expression, at)
         if match is None:
-            raise TemplateError(f"'{{{{{expression.strip()}}}}}' can't be read")
+            raise TemplateError(f"'{{{{{expression.strip()}}}}}' is not a valid expression")
         words.append(match)
         at = match.end()
     value, rest = _call(words, scopes)
     if rest:
-        raise TemplateError(f"'{{{{{expression.strip()}}}}}' has a ')' too much")
+        raise TemplateError(f"'{{{{{expression.strip()}}}}}' has an extra ')'")
     return value
 
 
@@ -213,7 +213,7 @@ def _call(
     Returns the value and the remaining tokens.
     """
     if not words:
-        raise TemplateError("'{{}}' names no variable")
+        raise TemplateError("'{{}}' is empty; write a variable's name in it")
     name = words[0]["name"]
     if name in HELPERS and len(words) > 1 and words[1]["paren"] != ")":
         arguments, words = [], words[1:]
@@ -223,7 +223,7 @@ def _call(
         try:
             return HELPERS[name](*arguments), words
         except (TypeError, ValueError) as error:
-            raise TemplateError(f"'{name}' can't be used so: {error}") from None
+            raise TemplateError(f"the helper '{name}' got wrong arguments: {error}") from None
     value, words = _argument(words, scopes)
     if words and words[0]["paren"] != ")":
         raise TemplateError(f"'{name}' is not a helper; use {', '.join(HELPERS)}")
@@ -237,7 +237,7 @@ def _argument(
     if word["paren"]:
         value, rest = _call(words[1:], scopes) if word["paren"] == "(" else (None, ())
         if not rest:
-            raise TemplateError("a parenthesis is not closed or not opened")
+            raise TemplateError("the parentheses are not balanced")
         return value, rest[1:]
     if (text := word["double"] if word["double"] is not None else word["single"]) is not None:
         return text, words[1:]

@@ -125,8 +125,8 @@ class Replicas:
             return self._record(job).read()
         except Unreadable as error:
             raise ReplicationError(
-                f"can't read the record of replication job {job}; the job starts again with a full copy: "
-                f"{error}"
+                f"replication job {job} can't run until its record on the target is repaired or removed "
+                f"(without the record, the next run makes a full copy): {error}"
             ) from error
 
     async def current(self, job: str) -> Replica | None:

@@ -83,7 +83,7 @@ class Rollback:
             if begun:
                 saved = await self._sender.newest(job)
             else:
-                log.line("saving the present disks as a restore point")
+                log.line("saving the current disks as a restore point")
                 saved = (await self._sender.run(job, log, beside=id)).id
                 await self._note(vmid, unsaved=False)
             async with self._manager.exclusive(vmid, purpose):
@@ -113,7 +113,8 @@ class Rollback:
             await self._sender.run(job, log, beside=saved)
         except KvorumError as error:
             log.warn(
-                f"the newest restore point has the disks from before the rollback until the next run: {error}"
+                f"the rolled-back disks could not be replicated: {error}; until the job's next run, a "
+                "failover would use the disks from before the rollback"
             )
 
     async def _note(self, vmid: int, *, unsaved: bool) -> None:

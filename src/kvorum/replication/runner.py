@@ -133,7 +133,7 @@ class Runner:
         following = self._next.setdefault(id, asyncio.get_running_loop().create_future())
         self.run_now(id)
         if not following.done() and id in self._runs:
-            say(f"{id}: waiting for the end of the present run")
+            say(f"{id}: waiting for the current run to end")
             await _Run(self._runs[id], self._logs[id]).follow(say)
         run = await asyncio.shield(following)
         if run is None:

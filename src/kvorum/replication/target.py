@@ -202,7 +202,8 @@ class Receiver:
             if job not in self._served:
                 if job in self._opened:
                     raise ReplicationError(
-                        f"replication job {job}: its volumes were closed during the transfer; it is repeated"
+                        f"replication job {job}: its volumes were closed during the transfer; "
+                        "the next run repeats the transfer"
                     )
                 await self._end(job)
                 if time.monotonic() - self._completed_at.get(job, -OPEN_S) < OPEN_S:
@@ -309,7 +310,7 @@ class Receiver:
     async def _sources(self, job: str) -> Mapping[str, Source]:
         replica = await self._check_replica(job)
         if replica is None:
-            raise ReplicationError(f"replication job {job}: this node has no data of it")
+            raise ReplicationError(f"replication job {job}: this node has no replica")
         volumes = {key: VolumeId.parse(volume) for key, (volume, _) in replica.volumes.items()}
         kinds = {key: self._storages.of(volume) for key, volume in volumes.items()}
         return {

@@ -277,7 +277,7 @@ async def test_ifreloads_messages_about_the_whole_node_are_warnings(ifreload: Ca
     log = Lines()
     command = ifreload("echo \"error: [Errno 2] No such file: '/etc/iproute2/rt_tables.d/x'\"; exit 1")
     await network_apply._run(command, log, ["vmbr0"])
-    assert log.warnings == ["ifreload ended with status 1, but reported no interface"]
+    assert log.warnings == ["ifreload ended with status 1, but reported no error for a configured interface"]
 
 
 async def test_another_run_of_ifupdown2_is_waited_for(

@@ -205,7 +205,7 @@ async def test_a_run_that_began_before_a_request_does_not_answer_it(ctx: Context
     runner.run_now("100-0")
     said: asyncio.Queue[str] = asyncio.Queue()
     asked = asyncio.create_task(runner.run("100-0", said.put_nowait))
-    assert "waiting for the end of the present run" in await said.get()
+    assert "waiting for the current run to end" in await said.get()
     assert runner.status("100-0")["next_sync"] <= time.time()
     if disabled:
         await jobs.update(ctx, UpdateParameters(id="100-0", disable=True))

@@ -256,7 +256,7 @@ async def reload(ctx: Context, p: Apply) -> Work:
         if (before, wanted) != (current, pending):
             raise Conflict("the network configuration was changed in the meantime; check it, then try again")
         if wanted is None:
-            log.line("no changes are pending; reloading the present configuration")
+            log.line("no changes are pending; reloading the current configuration")
         await change.apply(wanted, log, remote=remote, confirm_s=p.revert_after)
 
     def asked(identity: Identity) -> None:

@@ -32,7 +32,7 @@ async def terminal(ctx: Context, p: ShellParameters) -> ConsoleOffer:
     if p.cmd != "login":
         raise ParameterError({"cmd": f"'{p.cmd}' is not supported; use 'login'"})
     if p.cmd_opts:
-        raise ParameterError({"cmd-opts": "login has no options"})
+        raise ParameterError({"cmd-opts": "the command 'login' takes no options"})
     user = ctx.identity.name
     return offer(ctx, Wanted(_path(p.node), lambda socket: shell(socket, user), task="vncshell"))
 

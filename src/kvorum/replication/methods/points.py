@@ -134,5 +134,8 @@ def _job(ctx: Context, id: str) -> Job:
     one(ctx, id)
     job = jobs(ctx.store).get(id)
     if job is None:
-        raise ReplicationError(f"replication job '{id}' has no target; set it with 'pvesr update'")
+        raise ReplicationError(
+            f"replication job '{id}' has no target, or is not of type 'local'; remove it with "
+            f"'pvesr delete {id} --force 1', then create it again"
+        )
     return job

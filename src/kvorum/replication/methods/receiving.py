@@ -88,7 +88,7 @@ async def begin(ctx: Context, p: BeginParameters) -> dict[str, object]:
     except msgspec.MsgspecError as error:
         raise ReplicationError(f"replication job {p.id}: the request is invalid: {error}") from error
     if request.job != p.id or not p.id.startswith(f"{request.vmid}-"):
-        raise ReplicationError(f"replication job {p.id}: the request is about job {request.job}")
+        raise ReplicationError(f"replication job {p.id}: the request names a different job, {request.job}")
     answer: dict[str, object] = msgspec.to_builtins(await ctx.service(Receiver).begin(request))
     return answer
 
