@@ -26,7 +26,7 @@ from typing import Annotated, Any, Protocol, TypeVar
 from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, WithJsonSchema
 
 from kvorum.core import ids, property_string
-from kvorum.core.errors import KvorumError
+from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.interface.formats import Form
 from kvorum.interface.requirements import Requirement
 from kvorum.interface.signature import read_signature
@@ -210,6 +210,11 @@ class Context:
     def allowed(self, path: str, privilege: str) -> bool:
         """Returns whether the caller has a privilege on a path, for methods that filter their results."""
         return self.authority.allowed(self.identity, path, privilege)
+
+    def require(self, path: str, *privileges: str) -> None:
+        """Raise ``PermissionDenied`` unless the caller has at least one of the privileges on a path."""
+        if not any(self.allowed(path, privilege) for privilege in privileges):
+            raise PermissionDenied(f"Permission check failed ({path}, {'|'.join(privileges)})")
 
     def rights(self) -> Callable[[str, str], bool]:
         """Returns a function like ``allowed``, for checking thousands of paths within one request."""

@@ -331,8 +331,8 @@ async def permissions(ctx: Context, p: PermissionsOf) -> dict[str, dict[str, int
     if p.tokenid and "!" not in name:
         name = f"{name}!{p.tokenid}"
     own = name == ctx.identity.name or name.partition("!")[0] == ctx.identity.name
-    if not own and not ctx.allowed("/access", "Sys.Audit"):
-        raise PermissionDenied("Permission check failed (/access, Sys.Audit)")
+    if not own:
+        ctx.require("/access", "Sys.Audit")
     user, _, token = name.partition("!")
     identity = Identity(user=user, token=token or None)
     if ctx.authority.groups(user) is None:

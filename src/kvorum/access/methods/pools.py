@@ -15,7 +15,7 @@ from kvorum.access.files import names
 from kvorum.access.files.names import PoolName
 from kvorum.access.methods.users import Text
 from kvorum.core import ids
-from kvorum.core.errors import ParameterError, PermissionDenied
+from kvorum.core.errors import ParameterError
 from kvorum.interface import Boolean, Command, Context, Parameters, Privilege, method
 
 _ALLOCATE = Privilege("/pool/{poolid}", "Pool.Allocate")
@@ -139,9 +139,7 @@ def _require_rights_on_members(
     wanted = [(f"/vms/{vmid}", "VM.Allocate") for vmid in vms]
     wanted += [(f"/storage/{storage}", "Datastore.Allocate") for storage in storages]
     for path, instead in wanted:
-        if not ctx.allowed(path, "Permissions.Modify") and not ctx.allowed(path, instead):
-            raise PermissionDenied(f"Permission check failed ({path}, Permissions.Modify|{instead})")
+        ctx.require(path, "Permissions.Modify", instead)
     taken_from = {other for other, held in draft.users.pools.items() if other != pool and held.vms & set(vms)}
     for other in sorted(taken_from):
-        if not ctx.allowed(f"/pool/{other}", "Pool.Allocate"):
-            raise PermissionDenied(f"Permission check failed (/pool/{other}, Pool.Allocate)")
+        ctx.require(f"/pool/{other}", "Pool.Allocate")

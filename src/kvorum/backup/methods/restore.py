@@ -106,8 +106,7 @@ async def find_archive(ctx: Context, archive: str) -> Archive:
         raise ParameterError({"archive": f"'{volume}' is not a backup; write STORAGE:backup/FILE"})
     place, owner = f"/storage/{volume.storage}", named(str(volume))
     if not ctx.allowed(place, "Datastore.Allocate"):
-        if not ctx.allowed(place, "Datastore.AllocateSpace"):
-            raise PermissionDenied(f"Permission check failed ({place}, Datastore.AllocateSpace)")
+        ctx.require(place, "Datastore.AllocateSpace")
         if owner is None or not ctx.allowed(f"/vms/{owner[1]}", "VM.Backup"):
             whose = f"/vms/{owner[1]}, VM.Backup" if owner else f"{place}, Datastore.Allocate"
             raise PermissionDenied(f"Permission check failed ({whose}): '{volume}'")
@@ -149,5 +148,4 @@ def check_content(ctx: Context, prepared: Prepared, vmid: int) -> None:
     check_given(ctx, prepared.plan.settings, present)
     check_drive_rights(ctx, vmid, prepared.plan.settings, present)
     for storage in sorted(prepared.storages):
-        if not ctx.allowed(f"/storage/{storage}", "Datastore.AllocateSpace"):
-            raise PermissionDenied(f"Permission check failed (/storage/{storage}, Datastore.AllocateSpace)")
+        ctx.require(f"/storage/{storage}", "Datastore.AllocateSpace")

@@ -90,9 +90,9 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
     merged = await merged_options(ctx, given)
     options = BackupOptions.of(merged, os.cpu_count() or 1)
     if options.storage:
-        _need(ctx, f"/storage/{options.storage}", "Datastore.AllocateSpace")
+        ctx.require(f"/storage/{options.storage}", "Datastore.AllocateSpace")
         if "prune-backups" in given:
-            _need(ctx, f"/storage/{options.storage}", "Datastore.Allocate")
+            ctx.require(f"/storage/{options.storage}", "Datastore.Allocate")
         backup_storage(ctx.service(Storages), options.storage)
     vmids = _selected(ctx, p)
     if not vmids:
@@ -134,8 +134,7 @@ async def defaults(ctx: Context, p: DefaultsQuestion) -> BackupDefaults:
     """Get the currently configured vzdump defaults."""
     found = await merged_options(ctx, {"storage": p.storage} if p.storage else {})
     place = f"/storage/{found['storage']}"
-    if not (ctx.allowed(place, "Datastore.Audit") or ctx.allowed(place, "Datastore.AllocateSpace")):
-        raise PermissionDenied(f"Permission check failed ({place}, Datastore.Audit|Datastore.AllocateSpace)")
+    ctx.require(place, "Datastore.Audit", "Datastore.AllocateSpace")
     if not ctx.allowed(f"/nodes/{p.node}", "Sys.Audit"):
         found = {name: value for name, value in found.items() if name not in _OF_THE_NODE}
     return cast(BackupDefaults, found)
@@ -188,7 +187,7 @@ def _selected(ctx: Context, p: VzdumpParameters) -> list[int]:
         )
     if p.vmid is not None:
         for vmid in p.vmid:
-            _need(ctx, f"/vms/{vmid}", "VM.Backup")
+            ctx.require(f"/vms/{vmid}", "VM.Backup")
         return [int(vmid) for vmid in p.vmid if owner_of.get(int(vmid), here) == here]
     local = [vmid for vmid, owner in owner_of.items() if owner == here and not is_test_vm(vmid)]
     if p.pool is not None:
@@ -204,22 +203,17 @@ def _check_options(ctx: Context, given: Mapping[str, object]) -> None:
     if wrong := [name for name in _FOR_ROOT if name in given and not is_root(ctx)]:
         raise PermissionDenied(f"only root can use '{wrong[0]}'")
     if any(name in given for name in _FOR_ADMINS):
-        _need(ctx, "/", "Sys.Modify")
+        ctx.require("/", "Sys.Modify")
 
 
 async def _stop(ctx: Context) -> str:
     """Stop the running jobs of this node."""
-    _need(ctx, f"/nodes/{ctx.store.node}", "Sys.Modify")
+    ctx.require(f"/nodes/{ctx.store.node}", "Sys.Modify")
     tasks = ctx.service(TaskRunner)
     for record in tasks.running():
         if record.upid.type == "vzdump":
             await tasks.stop(str(record.upid), ctx.identity.name)
     return "OK"
-
-
-def _need(ctx: Context, path: str, privilege: str) -> None:
-    if not ctx.allowed(path, privilege):
-        raise PermissionDenied(f"Permission check failed ({path}, {privilege})")
 
 
 def _told(value: object) -> str:

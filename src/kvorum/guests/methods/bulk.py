@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 
 from pydantic import BeforeValidator, Field
 
-from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
+from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.guests.high_availability import Wanted, high_availability
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.lifecycle.ordered import (
@@ -255,8 +255,7 @@ def require_all_named(ctx: Context, vms: Sequence[int] | None, privilege: str) -
     If ``vms`` is ``None``, the caller needs the privilege on ``/``.
     """
     for place in ["/"] if vms is None else [f"/vms/{vmid}" for vmid in vms]:
-        if not ctx.allowed(place, privilege):
-            raise PermissionDenied(f"Permission check failed ({place}, {privilege})")
+        ctx.require(place, privilege)
 
 
 def _work(

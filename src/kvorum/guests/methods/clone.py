@@ -8,7 +8,7 @@ from typing import Literal
 from pydantic import Field
 
 from kvorum.access import read_users
-from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
+from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.guests.clone import plan
 from kvorum.guests.clone.clone import Clones
 from kvorum.guests.clone.plan import CloneOptions
@@ -132,8 +132,7 @@ async def clone(ctx: Context, p: CloneParameters) -> Work:
     targets |= {p.storage or disk.volume.storage for disk in cloudinit if disk.volume is not None}
     for storage in sorted(targets):
         path = f"/storage/{storage}"
-        if not ctx.allowed(path, "Datastore.AllocateSpace"):
-            raise PermissionDenied(f"Permission check failed ({path}, Datastore.AllocateSpace)")
+        ctx.require(path, "Datastore.AllocateSpace")
     volumes = [copy.disk.volume for copy in copies if copy.disk.volume is not None]
     await check_volumes(ctx.service(Storages), volumes)
 

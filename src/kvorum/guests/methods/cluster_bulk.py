@@ -14,7 +14,7 @@ from typing import Annotated, Literal
 from pydantic import BeforeValidator, Field
 
 from kvorum.core import ids
-from kvorum.core.errors import DeadlineExceeded, KvorumError, ParameterError, PermissionDenied
+from kvorum.core.errors import DeadlineExceeded, KvorumError, ParameterError
 from kvorum.core.ids import Upid
 from kvorum.guests.errors import GuestError
 from kvorum.guests.hibernate.hibernation import Hibernator
@@ -230,8 +230,7 @@ def _require_disk(ctx: Context, p: BulkSuspend) -> None:
     places = ["/vms"] if p.vms is None else [f"/vms/{vmid}" for vmid in p.vms]
     wanted = [*((place, "VM.Config.Disk") for place in places), (storage, "Datastore.AllocateSpace")]
     for path, privilege in wanted:
-        if not ctx.allowed(path, privilege):
-            raise PermissionDenied(f"Permission check failed ({path}, {privilege})")
+        ctx.require(path, privilege)
 
 
 def _options(ctx: Context, p: Part) -> MigrationOptions:

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pydantic import Field
 
 from kvorum.access import put_in_pool, read_users, rights_on_guest
-from kvorum.core.errors import ParameterError, PermissionDenied
+from kvorum.core.errors import ParameterError
 from kvorum.guests.backup_jobs import guest_backup_jobs
 from kvorum.guests.change import Changes, ConfigChange, Say
 from kvorum.guests.cloudinit.settings import MASK
@@ -154,8 +154,8 @@ def check_place(ctx: Context, vmid: int, pool: str | None) -> None:
     The caller needs ``VM.Allocate`` on the guest or on the pool.
     """
     in_pool = pool is not None and ctx.allowed(f"/pool/{pool}", "VM.Allocate")
-    if not in_pool and not ctx.allowed(f"/vms/{vmid}", "VM.Allocate"):
-        raise PermissionDenied(f"Permission check failed (/vms/{vmid}, VM.Allocate)")
+    if not in_pool:
+        ctx.require(f"/vms/{vmid}", "VM.Allocate")
     if pool is not None and pool not in read_users(ctx.store).pools:
         raise ParameterError({"pool": f"pool '{pool}' does not exist"})
 

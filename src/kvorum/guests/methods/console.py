@@ -6,7 +6,7 @@ from typing import Literal, NotRequired, TypedDict
 
 from pydantic import Field
 
-from kvorum.core.errors import ParameterError, PermissionDenied
+from kvorum.core.errors import ParameterError
 from kvorum.guests.console import SerialPorts
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
@@ -159,8 +159,8 @@ async def sendkey(ctx: Context, p: KeyParameters) -> None:
 async def monitor(ctx: Context, p: MonitorParameters) -> str:
     """Execute a command of QEMU's human monitor. Without `Sys.Modify`, only `info` and `help` are allowed."""
     word = p.command.split()[:1]
-    if word not in (["info"], ["help"]) and not ctx.allowed(f"/vms/{p.vmid}", "Sys.Modify"):
-        raise PermissionDenied(f"Permission check failed (/vms/{p.vmid}, Sys.Modify)")
+    if word not in (["info"], ["help"]):
+        ctx.require(f"/vms/{p.vmid}", "Sys.Modify")
     guest = ctx.service(GuestManager).need_running(p.vmid)
     return str(await guest.monitor.execute("human-monitor-command", {"command-line": p.command}))
 

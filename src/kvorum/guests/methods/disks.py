@@ -8,7 +8,7 @@ from typing import Annotated, Literal
 
 from pydantic import BeforeValidator, Field
 
-from kvorum.core.errors import ParameterError, PermissionDenied
+from kvorum.core.errors import ParameterError
 from kvorum.guests.change import ConfigChange
 from kvorum.guests.config import Disk, options
 from kvorum.guests.config.boot import joined
@@ -144,8 +144,7 @@ def _move(ctx: Context, p: MoveParameters) -> Work:
 
     assert p.storage is not None
     path = f"/storage/{p.storage}"
-    if not ctx.allowed(path, "Datastore.AllocateSpace"):
-        raise PermissionDenied(f"Permission check failed ({path}, Datastore.AllocateSpace)")
+    ctx.require(path, "Datastore.AllocateSpace")
     options = DiskMoveOptions(
         vmid=p.vmid,
         key=p.disk,
@@ -178,8 +177,7 @@ def _reassign(ctx: Context, p: MoveParameters) -> Work:
     from kvorum.guests.disk_move.reassign import Reassigner, Reassignment
 
     assert p.target_vmid is not None
-    if not ctx.allowed(f"/vms/{p.target_vmid}", "VM.Config.Disk"):
-        raise PermissionDenied(f"Permission check failed (/vms/{p.target_vmid}, VM.Config.Disk)")
+    ctx.require(f"/vms/{p.target_vmid}", "VM.Config.Disk")
     if p.delete or p.format or p.bwlimit:
         raise ParameterError(
             {"target-vmid": "a reassigned disk is not copied; leave out delete, format and bwlimit"}
@@ -198,8 +196,7 @@ def _reassign(ctx: Context, p: MoveParameters) -> Work:
     reassigner = Reassigner(ctx.service(GuestManager), ctx.service(Storages), ctx.service(Unfinished))
     volume = reassigner.check(wanted)
     path = f"/storage/{volume.storage}"
-    if not ctx.allowed(path, "Datastore.AllocateSpace"):
-        raise PermissionDenied(f"Permission check failed ({path}, Datastore.AllocateSpace)")
+    ctx.require(path, "Datastore.AllocateSpace")
     if is_disk_key(wanted.target_key):
         config = ctx.service(GuestManager).registry.config(p.vmid)
         drive = {wanted.target_key: config.settings[p.disk]}

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Literal
 
 from pydantic import Field
 
-from kvorum.core.errors import PermissionDenied, check_node
+from kvorum.core.errors import check_node
 from kvorum.guests.errors import GuestError
 from kvorum.guests.high_availability import Wanted, high_availability
 from kvorum.guests.lifecycle.manager import GuestManager
@@ -185,8 +185,8 @@ def migration_rate(
 def _check_target_storages(ctx: Context, storages: Mapping[str, str]) -> None:
     """Require ``Datastore.AllocateSpace`` on each target storage that differs from its source storage."""
     for source, target in storages.items():
-        if target != source and not ctx.allowed(f"/storage/{target}", "Datastore.AllocateSpace"):
-            raise PermissionDenied(f"Permission check failed (/storage/{target}, Datastore.AllocateSpace)")
+        if target != source:
+            ctx.require(f"/storage/{target}", "Datastore.AllocateSpace")
 
 
 def _available(storages: Storages, name: str, node: str) -> bool:

@@ -352,5 +352,4 @@ def require_right_to_disk(
     chosen = storage or place_of_memory(ctx.service(GuestManager).registry.config(vmid))
     wanted = [(f"/vms/{vmid}", "VM.Config.Disk"), (f"/storage/{chosen}", "Datastore.AllocateSpace")]
     for path, privilege in wanted:
-        if not ctx.allowed(path, privilege):
-            raise PermissionDenied(f"Permission check failed ({path}, {privilege})")
+        ctx.require(path, privilege)

@@ -45,7 +45,7 @@ def check_drive_rights(
         if is_disk_key(key) or (key.startswith("unused") and key[6:].isdigit()):
             _check_drive(ctx, vmid, key, Disk.parse(value), present)
         elif key == "vmstatestorage" and (present is None or value != present.text(key)):
-            _need(ctx, f"/storage/{value}", "Datastore.AllocateSpace")
+            ctx.require(f"/storage/{value}", "Datastore.AllocateSpace")
 
 
 def _check_drive(ctx: Context, vmid: int, key: str, disk: Disk, present: GuestConfig | None) -> None:
@@ -54,7 +54,7 @@ def _check_drive(ctx: Context, vmid: int, key: str, disk: Disk, present: GuestCo
         if file.startswith("/") and not is_root(ctx):
             raise PermissionDenied(f"{key}: only root can use the path '{file}'")
         if ":" in file and not file.startswith("/"):
-            _need(ctx, f"/storage/{VolumeId.parse(file).storage}", "Datastore.AllocateSpace")
+            ctx.require(f"/storage/{VolumeId.parse(file).storage}", "Datastore.AllocateSpace")
     if ":" in source and not source.startswith("/"):
         _check_source(ctx, vmid, key, VolumeId.parse(source))
     volume = disk.volume
@@ -109,7 +109,7 @@ def check_resized(ctx: Context, config: GuestConfig, key: str) -> None:
         raise GuestError(f"VM {config.vmid}: {key}: {why}")
     if disk.volume is not None:
         check_volume(ctx, config.vmid, disk.volume, ATTACH)
-        _need(ctx, f"/storage/{disk.volume.storage}", "Datastore.AllocateSpace")
+        ctx.require(f"/storage/{disk.volume.storage}", "Datastore.AllocateSpace")
 
 
 def check_copied(ctx: Context, config: GuestConfig, settings: Mapping[str, str]) -> None:
@@ -137,8 +137,3 @@ def _need_owners(ctx: Context, whose: int | None, volume: VolumeId, privilege: s
         raise PermissionDenied(
             f"Permission check failed (/vms/{whose}, {privilege}): '{volume}' belongs to VM {whose}"
         )
-
-
-def _need(ctx: Context, path: str, privilege: str) -> None:
-    if not ctx.allowed(path, privilege):
-        raise PermissionDenied(f"Permission check failed ({path}, {privilege})")

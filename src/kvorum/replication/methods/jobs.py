@@ -9,7 +9,7 @@ from typing import Annotated, Literal
 from pydantic import Field
 
 from kvorum.core import sections
-from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied, check_node
+from kvorum.core.errors import KvorumError, ParameterError, check_node
 from kvorum.core.features import REPLICATION
 from kvorum.guests import GuestConfig, config_path, owners
 from kvorum.interface import (
@@ -249,8 +249,7 @@ def _settings(p: CreateParameters | UpdateParameters) -> dict[str, str]:
 
 
 def _check_right(ctx: Context, vmid: int) -> None:
-    if not ctx.allowed(f"/vms/{vmid}", "VM.Replicate"):
-        raise PermissionDenied(f"Permission check failed (/vms/{vmid}, VM.Replicate)")
+    ctx.require(f"/vms/{vmid}", "VM.Replicate")
 
 
 def _check_disks(ctx: Context, vmid: int, home: str, target: str) -> None:

@@ -6,7 +6,7 @@ import asyncio
 
 from pydantic import Field
 
-from kvorum.core.errors import ParameterError, PermissionDenied
+from kvorum.core.errors import ParameterError
 from kvorum.guests import GuestManager
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import (
@@ -81,8 +81,7 @@ async def roll_back(ctx: Context, p: RollbackParameters) -> Work:
     """Roll the disks of a stopped VM back to a restore point."""
     job, who = _job(ctx, p.id), ctx.identity.name
     path = f"/vms/{job.vmid}"
-    if not (ctx.allowed(path, "VM.Snapshot") or ctx.allowed(path, "VM.Snapshot.Rollback")):
-        raise PermissionDenied(f"Permission check failed ({path}, VM.Snapshot|VM.Snapshot.Rollback)")
+    ctx.require(path, "VM.Snapshot", "VM.Snapshot.Rollback")
     rollback = ctx.service(Rollback)
     rollback.check(job.vmid)
     if p.point not in {row["point"] for row in await points(ctx, ReplicationId(id=p.id))}:
@@ -108,15 +107,13 @@ async def roll_back(ctx: Context, p: RollbackParameters) -> Work:
 async def clone_point(ctx: Context, p: CloneParameters) -> Work:
     """Create a VM without network access from a restore point on this node."""
     vmid = p.id.partition("-")[0]
-    if not ctx.allowed(f"/vms/{vmid}", "VM.Clone"):
-        raise PermissionDenied(f"Permission check failed (/vms/{vmid}, VM.Clone)")
+    ctx.require(f"/vms/{vmid}", "VM.Clone")
     manager, storages, who = ctx.service(GuestManager), ctx.service(Storages), ctx.identity.name
     replicas = ctx.service(Receiver).replicas
     manager.check_quorum()
     _, point = await asyncio.to_thread(replicas.point, p.id, p.point or "")
     for storage in sorted({volume.partition(":")[0] for volume in point.disks.values()}):
-        if not ctx.allowed(f"/storage/{storage}", "Datastore.AllocateSpace"):
-            raise PermissionDenied(f"Permission check failed (/storage/{storage}, Datastore.AllocateSpace)")
+        ctx.require(f"/storage/{storage}", "Datastore.AllocateSpace")
     if owner := manager.registry.owner(p.newid):
         raise ParameterError({"newid": f"VM {p.newid} already exists on node '{owner}'"})
 

@@ -10,7 +10,6 @@ import asyncio
 
 from pydantic import Field
 
-from kvorum.core.errors import PermissionDenied
 from kvorum.guests import GuestManager, owners
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import (
@@ -179,8 +178,7 @@ async def take_over_guest(ctx: Context, p: TakeOverParameters) -> Work:
     """Move a VM from a lost node to this node, in the state of its newest restore point."""
     vmid = p.id.partition("-")[0]
     for privilege in ("VM.Replicate", "VM.Migrate"):
-        if not ctx.allowed(f"/vms/{vmid}", privilege):
-            raise PermissionDenied(f"Permission check failed (/vms/{vmid}, {privilege})")
+        ctx.require(f"/vms/{vmid}", privilege)
     manager = ctx.service(GuestManager)
     manager.check_quorum()
     if not p.source_is_off:
@@ -229,5 +227,4 @@ def _told(result: Result | None) -> Row:
 
 
 def _check_right(ctx: Context, row: Row) -> None:
-    if not ctx.allowed(f"/vms/{row['guest']}", "VM.Replicate"):
-        raise PermissionDenied(f"Permission check failed (/vms/{row['guest']}, VM.Replicate)")
+    ctx.require(f"/vms/{row['guest']}", "VM.Replicate")

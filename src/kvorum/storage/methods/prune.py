@@ -10,7 +10,7 @@ from typing import Literal, NotRequired, TypedDict
 
 from pydantic import Field
 
-from kvorum.core.errors import ParameterError, PermissionDenied
+from kvorum.core.errors import ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.interface import (
     Command,
@@ -76,8 +76,8 @@ async def remove(ctx: Context, p: PruneParameters) -> Work:
     own = p.vmid is not None and ctx.allowed(place, "Datastore.AllocateSpace") and ctx.allowed(
         f"/vms/{p.vmid}", "VM.Backup"
     )  # fmt: skip
-    if not own and not ctx.allowed(place, "Datastore.Allocate"):
-        raise PermissionDenied(f"Permission check failed ({place}, Datastore.Allocate)")
+    if not own:
+        ctx.require(place, "Datastore.Allocate")
     rules = _rules(ctx, p)
     kind = ctx.service(Storages).get(p.storage)
 

@@ -171,8 +171,7 @@ async def volume_attributes(ctx: Context, p: VolumePath) -> Row:
 async def update(ctx: Context, p: AttributeParameters) -> None:
     """Update volume attributes."""
     volume = p.volume_id()
-    if not ctx.allowed(f"/storage/{volume.storage}", "Datastore.Allocate"):
-        raise PermissionDenied(f"Permission check failed (/storage/{volume.storage}, Datastore.Allocate)")
+    ctx.require(f"/storage/{volume.storage}", "Datastore.Allocate")
     kind = ctx.service(Storages).of(volume)
     await kind.annotate(volume, p.notes, p.protected)
 
@@ -228,8 +227,7 @@ async def copy(ctx: Context, p: CopyParameters) -> Work:
 async def free(ctx: Context, p: FreeParameters) -> Work:
     """Delete volume."""
     volume = p.volume_id()
-    if not ctx.allowed(f"/storage/{volume.storage}", "Datastore.Allocate"):
-        raise PermissionDenied(f"Permission check failed (/storage/{volume.storage}, Datastore.Allocate)")
+    ctx.require(f"/storage/{volume.storage}", "Datastore.Allocate")
     kind = ctx.service(Storages).of(volume)
     kind.location(volume)
 
