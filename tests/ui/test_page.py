@@ -240,7 +240,8 @@ class TestGuest:
         dialog.get_by_role("button", name=action, exact=True).click()
         expect(page.get_by_role("log")).to_contain_text("TASK OK")
         expect(page.locator(".kv-head .kv-state")).to_have_text(then)
-        assert changes(server) == [("POST", f"/nodes/pve/qemu/100/status/{action.lower()}", {})]
+        form = {"overrule-shutdown": "1"} if action == "Stop" else {}
+        assert changes(server) == [("POST", f"/nodes/pve/qemu/100/status/{action.lower()}", form)]
 
     def test_a_refusal_is_shown_in_the_servers_words(self, page: Page) -> None:
         choose_guest(page, "archive")

@@ -2,132 +2,25 @@
 
 from __future__ import annotations
 
-import asyncio
 import shutil
-from collections.abc import AsyncIterator, Callable, Mapping
-from functools import partial
+from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import Any
 
 import guests_world
 import pytest
+from guests_daemons import ROOT, ROUTER, SMALL, USER, Daemons, two_daemons
 
-from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied, Unreachable
-from kvorum.guests.high_availability import HighAvailability, Wanted
-from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
+from kvorum.guests.high_availability import Wanted
 from kvorum.guests.methods import cluster_bulk
-from kvorum.interface import Caller, Identity, Peers, Router, Services, Work
-from kvorum.server import packages
-from kvorum.tasks import TaskRunner
-from kvorum.tasks.archive import Archive
 
 pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no qemu-system-x86_64 here")
-SMALL = "memory: 32\nvga: none\n"
-ROUTER = Router(packages.methods())
-ROOT, USER = Identity("root@pam"), Identity("user@pve")
-
-
-class Rights:
-    """Root may do everything. Other users may only power VM 101 on and off."""
-
-    def allowed(self, identity: Identity, path: str, privilege: str) -> bool:
-        return identity == ROOT or (path, privilege) == ("/vms/101", "VM.PowerMgmt")
-
-    def rights(self, identity: Identity) -> Callable[[str, str], bool]:
-        return lambda path, privilege: self.allowed(identity, path, privilege)
-
-    def groups(self, user: str) -> frozenset[str] | None:
-        return frozenset()
-
-
-class Ha(HighAvailability):
-    """Records the requests for the guests in ``managed``, and carries none of them out."""
-
-    def __init__(self) -> None:
-        self.managed, self.asked = set[int](), list[tuple[str, int, str]]()
-
-    def work(self, wanted: Wanted) -> Work | None:
-        async def run(log: object) -> None:
-            self.asked.append((wanted.action, wanted.vmid, wanted.target))
-
-        return Work(f"ha{wanted.action}", str(wanted.vmid), run) if wanted.vmid in self.managed else None
-
-
-class Daemons(Peers):
-    """The daemons of two nodes, which call each other. The nodes in ``away`` don't answer."""
-
-    def __init__(self, world: Any, root: Path) -> None:
-        self.world, self.away = world, set[str]()
-        self.ha = Ha()
-        self.runners: dict[str, TaskRunner] = {}
-        self.callers: dict[str, Caller] = {}
-        for name, node in world.nodes.items():
-            archive = Archive(root / f"{name}-tasks")
-            archive.prepare()
-            services = Services()
-            services.add(GuestManager, node.manager)
-            self.runners[name] = TaskRunner(partial(str, name), archive)
-            services.add(TaskRunner, self.runners[name])
-            services.add(Peers, self)
-            services.add(HighAvailability, self.ha)
-            self.callers[name] = Caller(node.store, services, Rights(), self.runners[name])
-
-    async def call(
-        self,
-        node: str,
-        verb: str,
-        path: str,
-        parameters: Mapping[str, object] | None = None,
-        *,
-        timeout: float = 10.0,
-    ) -> object:
-        if node in self.away:
-            raise Unreachable(f"can't reach node '{node}'")
-        pairs = [
-            (name, str(int(value) if isinstance(value, bool) else value))
-            for name, value in (parameters or {}).items()
-        ]
-        match, who = ROUTER.match(verb, path), Identity("n1@node", node="n1")
-        self.callers[node].authorise(match, who, pairs)
-        return await self.callers[node].call(match, who, pairs)
-
-    async def bulk(
-        self, action: str, given: Mapping[str, str] | None = None, who: Identity = ROOT
-    ) -> tuple[str, list[str]]:
-        """Runs a bulk action on n1. Returns its status, and the types and users of all finished tasks."""
-        path = f"/nodes/n1/{action}" if action.endswith("all") else f"/cluster/bulk-action/guest/{action}"
-        match = ROUTER.match("POST", path)
-        pairs = list((given or {}).items())
-        self.callers["n1"].authorise(match, who, pairs)
-        upid = str(await self.callers["n1"].call(match, who, pairs))
-        ended = await self.runners["n1"].wait(upid, 60)
-        tasks = [record.upid for runner in self.runners.values() for record in runner.latest()]
-        return ended.status, sorted(f"{one.node} {one.type} {one.id} {one.user}" for one in tasks)
-
-    def states(self) -> dict[int, str]:
-        return {
-            record.vmid: record.qmpstatus
-            for node in self.world.nodes.values()
-            for record in node.manager.records()
-        }
 
 
 @pytest.fixture
 async def daemons(tmp_path: Path) -> AsyncIterator[Daemons]:
-    world = guests_world.World(tmp_path, await guests_world.qemu_facts())
-    await world.setup()
-    for node, vmid, more in (("n1", 100, ""), ("n2", 101, ""), ("n2", 102, "template: 1\n")):
-        await world.shared.write(f"nodes/{node}/qemu-server/{vmid}.conf", SMALL + more)
-    for node in world.nodes.values():
-        node.telling = asyncio.create_task(node.manager.publish_forever())
-    await asyncio.sleep(0)
-    yield Daemons(world, tmp_path)
-    for node in world.nodes.values():
-        node.telling.cancel()
-        await asyncio.gather(node.telling, return_exceptions=True)
-        for guest in node.manager.all_running():
-            await guest.stop("the test is over")
-    await world.close()
+    async with two_daemons(tmp_path) as both:
+        yield both
 
 
 async def test_each_guest_gets_a_task_on_its_node_as_the_calling_user(daemons: Daemons) -> None:

@@ -15,6 +15,7 @@ export interface Migration {
 /** Changes a guest's power state. "stop" is like a power cut, and "reset" is like pressing the reset button. */
 export async function power(node: string, vmid: number, action: PowerAction): Promise<string> {
   if (action === "hibernate") return task(`${guestPath(node, vmid)}/status/suspend`, { todisk: 1 });
+  if (action === "stop") return task(`${guestPath(node, vmid)}/status/stop`, { "overrule-shutdown": 1 });
   return task(`${guestPath(node, vmid)}/status/${action}`);
 }
 

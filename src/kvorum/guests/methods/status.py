@@ -35,6 +35,7 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.tasks import TaskRunner
 
 _AUDIT = Privilege("/vms/{vmid}", "VM.Audit")
 _POWER = Privilege("/vms/{vmid}", "VM.PowerMgmt")
@@ -82,7 +83,14 @@ class StopParameters(GuestPath):
     timeout: int | None = Field(default=None, ge=0, description="Has no effect.")
     keepActive: Boolean = Field(False, description="Has no effect.")
     migratedfrom: _BetweenNodes = None
-    overrule_shutdown: Boolean = Field(default=False, alias="overrule-shutdown", description="Has no effect.")
+    overrule_shutdown: Boolean = Field(
+        default=False,
+        alias="overrule-shutdown",
+        description=(
+            "First cancel a running shutdown or reboot of the VM. To cancel another user's task, you need "
+            "Sys.Modify on the node."
+        ),
+    )
     without_quorum: Boolean = Field(default=False, alias="without-quorum", description=_WITHOUT_QUORUM)
 
 
@@ -210,9 +218,22 @@ async def stop(ctx: Context, p: StopParameters) -> Work:
         return work
 
     async def run(log: TaskLog) -> None:
+        if p.overrule_shutdown:
+            await _cancel_shutdowns(ctx, p, log)
         await manager.stop(p.vmid, skiplock=p.skiplock, without_quorum=p.without_quorum, say=log.line)
 
     return Work("qmstop", str(p.vmid), run)
+
+
+async def _cancel_shutdowns(ctx: Context, p: StopParameters, log: TaskLog) -> None:
+    """Cancel the guest's shutdown and reboot tasks, as far as the caller may stop them."""
+    tasks = ctx.service(TaskRunner)
+    for upid in [record.upid for record in tasks.running()]:
+        if upid.type not in ("qmshutdown", "qmreboot") or upid.id != str(p.vmid):
+            continue
+        if ctx.identity.owns(upid.user) or ctx.allowed(f"/nodes/{p.node}", "Sys.Modify"):
+            log.line(f"cancelling task {upid}")
+            await tasks.stop(str(upid), ctx.identity.name)
 
 
 @method(
