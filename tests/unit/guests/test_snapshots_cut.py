@@ -305,3 +305,24 @@ async def test_a_rollback_needs_an_existing_snapshot(prepared: World, tmp_path: 
     with pytest.raises(StorageError, match=r"disk-1.qcow2' has no snapshot 'one'"):
         await roll_back(world)
     assert world.text == before and world.content() == {3}
+
+
+@pytest.mark.parametrize("earlier", [tree.Step.DELETE, tree.Step.TAKE], ids=lambda step: step.state)
+async def test_the_lock_of_a_failed_rollback_outlasts_the_clean_up_of_another_snapshot(
+    prepared: World, tmp_path: Path, earlier: tree.Step
+) -> None:
+    world = await copy_of(prepared, tmp_path / "world")
+    await take(world)
+    left = tree.unlocked(tree.marked(world.config(), "one", earlier))
+    await world.store.write(CONF, left.document.render())
+
+    async def stuck(path: Path, name: str) -> None:
+        raise StorageError("the storage is away")
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(images, "apply_snapshot", stuck)
+        with pytest.raises(GuestError, match=r"stays locked \(rollback\)"):
+            await world.snapshots.roll_back(100, "three", who="root@pam", log=world.log)
+    assert "one" not in tree.snapshots(world.config()) and world.config().lock == "rollback"
+    await world.next_daemon()
+    await world.assert_sound()

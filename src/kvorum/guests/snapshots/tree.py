@@ -199,12 +199,12 @@ def taken(config: GuestConfig, name: str, memory: Mapping[str, str]) -> GuestCon
     """
     kept = {key: value for key, value in snapshot(config, name).settings.items() if key != "snapstate"}
     whole = _with(config, name, {**kept, **memory}, snapshot(config, name).description)
-    return whole.edit({"parent": name}, _locked(whole))
+    return whole.edit({"parent": name}, _locked(whole, Step.TAKE))
 
 
 def given_up(config: GuestConfig, name: str) -> GuestConfig:
     """Returns the configuration without an incomplete snapshot, and without the lock."""
-    return _with(config, name, {}, "").edit({}, _locked(config))
+    return _with(config, name, {}, "").edit({}, _locked(config, Step.TAKE))
 
 
 def marked(config: GuestConfig, name: str, step: Step) -> GuestConfig:
@@ -217,7 +217,7 @@ def marked(config: GuestConfig, name: str, step: Step) -> GuestConfig:
 
 def unlocked(config: GuestConfig) -> GuestConfig:
     """Returns the configuration without the lock of a snapshot operation. ``snapstate`` is kept."""
-    return config.edit({}, _locked(config))
+    return config.edit({}, _locked(config, *Step))
 
 
 def rolled_back(config: GuestConfig, name: str, generation: str) -> GuestConfig:
@@ -261,7 +261,7 @@ def deleted(config: GuestConfig, name: str) -> GuestConfig:
             after = _with(after, each.name, _child_of(each.settings, found.parent), each.description)
     parent = {"parent": found.parent} if found.parent and config.text("parent") == name else {}
     orphan = frozenset({"parent"} if config.text("parent") == name and not parent else ())
-    after = after.edit(parent, orphan | _locked(config))
+    after = after.edit(parent, orphan | _locked(config, Step.DELETE))
     others = [disk for each in snapshots(after).values() for disk in each.disks.values()]
     named = {disk.file for disk in others}
     return _keeping(after, [disk for disk in found.disks.values() if disk.file not in named])
@@ -285,12 +285,12 @@ def _with(config: GuestConfig, name: str, settings: Mapping[str, str], descripti
     )
 
 
-def _locked(config: GuestConfig) -> frozenset[str]:
-    """Returns the keys to delete in order to remove a snapshot operation's lock.
+def _locked(config: GuestConfig, *steps: Step) -> frozenset[str]:
+    """Returns ``{"lock"}`` if the guest has the lock of one of these operations, and otherwise an empty set.
 
-    The result is ``{"lock"}``, or empty if the guest has no such lock.
+    An operation that is completed late must leave the lock of a newer operation in place.
     """
-    return frozenset({"lock"} if config.lock in {step.lock for step in Step} else ())
+    return frozenset({"lock"} if config.lock in {step.lock for step in steps} else ())
 
 
 def _child_of(settings: Mapping[str, str], parent: str) -> dict[str, str]:
