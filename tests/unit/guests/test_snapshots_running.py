@@ -18,7 +18,7 @@ from kvorum.core.errors import Conflict
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import AgentAbsent, GuestError, QmpError, QmpLost
-from kvorum.guests.snapshots import memory, tree
+from kvorum.guests.snapshots import memory, quiesce, tree
 from kvorum.guests.snapshots.quiesce import let_go_on
 from kvorum.guests.volumes.references import own_volumes
 from kvorum.storage import StorageError, copied_snapshots, directory
@@ -359,4 +359,37 @@ async def test_a_failure_to_create_the_state_volume_is_reported_and_never_pauses
     with pytest.raises(StorageError, match="elsewhere"):
         await world.take()
     assert world.qemu.still == []
+    world.assert_sound()
+
+
+async def test_retrying_a_thaw_does_not_resume_a_guest_that_the_user_pauses(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(quiesce, "LATER_S", 0)
+    world = World(tmp_path, settings="agent: 1\n")
+    await world.setup()
+    world.manager._agents[100] = agent = Agent()  # type: ignore[assignment]
+
+    def agent_dies(command: str) -> None:
+        agent.absent = agent.absent or command == "transaction"
+
+    world.qemu.fails = agent_dies
+    before = set(quiesce._going_on)
+    await world.take(with_memory=False)
+    (retrying,) = quiesce._going_on - before
+    await world.manager.suspend(100)
+    retries: asyncio.Queue[str] = asyncio.Queue()
+
+    async def held(vmid: int, purpose: str) -> None:
+        retries.put_nowait(purpose)
+
+    world.manager.on_hold(held)
+    async with asyncio.timeout(10):
+        for _ in range(2):  # the second retry begins after the first has ended
+            await retries.get()
+        assert world.qemu.status == "paused"
+        agent.absent = False
+        await world.manager.resume(100)
+        await retrying
+    assert agent.asked == ["guest-fsfreeze-freeze", "guest-fsfreeze-thaw"]
     world.assert_sound()

@@ -100,28 +100,32 @@ async def go_on(manager: GuestManager, guest: RunningGuest, said: TaskLog, *, fr
     except KvorumError as error:
         done = False
         said.warn(f"VM {guest.vmid} could not be resumed: {error}; the node tries again, or run 'qm resume'")
+    resumed = done
     if frozen:
         done = await _thaw(manager, guest.vmid, said) and done
     _note(manager, guest, not done)
     if not done:
-        task = asyncio.create_task(_go_on_later(manager, guest), name=f"resume {guest.vmid}")
+        task = asyncio.create_task(_go_on_later(manager, guest, resumed), name=f"resume {guest.vmid}")
         _going_on.add(task)
         task.add_done_callback(_going_on.discard)
 
 
-async def _go_on_later(manager: GuestManager, guest: RunningGuest) -> None:
-    """Try to resume a guest every ``LATER_S`` seconds, until this succeeds or QEMU has ended.
+async def _go_on_later(manager: GuestManager, guest: RunningGuest, resumed: bool) -> None:
+    """Try to resume and thaw a guest every ``LATER_S`` seconds, until this succeeds or QEMU has ended.
 
-    Each attempt takes the guest's mutex, so it can't disturb another operation.
+    Each attempt takes the guest's mutex, so it can't disturb another operation. ``resumed`` says that only
+    the thaw is left. If such a guest is paused, somebody else has paused it, so the thaw waits until it runs.
     """
     while manager.running(guest.vmid) is guest and guest.record.standing:
         await asyncio.sleep(LATER_S)
         try:
             async with manager.exclusive(guest.vmid, "resume"):
-                await let_go_on(manager, guest)
+                if not resumed or await guest.refresh() == "running":
+                    await let_go_on(manager, guest)
         except QmpLost:
             return
         except KvorumError as error:
+            resumed = resumed or guest.status == "running"
             log.info("VM %d can't be resumed yet: %s", guest.vmid, error)
 
 
