@@ -140,6 +140,26 @@ async def test_a_name_that_can_not_be_given_now_is_given_later(
     assert two.images == {"101/vm-101-disk-0.raw", "101/vm-101-disk-1.raw"} and two.notes == []
 
 
+async def test_a_name_that_awaits_its_rename_is_not_used_by_another_reassignment(
+    two: Two, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def fails(*_: object, **__: object) -> None:
+        raise StorageError("the storage is away")
+
+    second = await two.node.storages.get("local").allocate(100, 7 * MIB, "raw")
+    await two.node.manager.registry.edit(100, {"scsi1": str(second)}, who="root@pam")
+    with monkeypatch.context() as patch:
+        patch.setattr(DirectoryStorage, "hand_over", fails)
+        await two.reassigner.reassign(Reassignment(100, "scsi0", 101, "scsi1"), two.log)
+    await two.reassigner.reassign(Reassignment(100, "scsi1", 101, "scsi2"), two.log)
+    assert len({disk.file for disk in two.config(101).disks.values()}) == 3
+    with pytest.raises(GuestError, match="has not been renamed yet"):
+        await two.reassigner.reassign(Reassignment(101, "scsi1", 100, "scsi0"), two.log)
+    await two.node.unfinished.settle_earlier()
+    sizes = [(two.root / f"vz/images/101/vm-101-disk-{n}.raw").stat().st_size for n in range(3)]
+    assert sizes == [101 * MIB, 100 * MIB, 7 * MIB] and two.notes == []
+
+
 def config(vmid: int, text: str) -> GuestConfig:
     return GuestConfig.parse(vmid, text)
 

@@ -17,6 +17,7 @@ from kvorum.guests.config.drives import owned
 from kvorum.guests.disk_move.options import disk_of, snapshots_with, volume_of
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.volumes.in_use import guests_naming
 from kvorum.guests.volumes.references import named
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
@@ -115,12 +116,22 @@ class Reassigner:
             self._manager.exclusive(second, "reassign disk"),
         ):
             volume = self.check(move)
+            await self._check_renamed(move, volume)
             new = await self._free_name(self._storages.of(volume), volume, move.target_vmid)
             async with self._unfinished.operation(
                 move.target_vmid, "reassign disk", handed=[(volume, new)], log=log
             ):
                 await self._write(move, new)
         log.line(f"{move.key} of VM {move.vmid} is now {move.target_key} of VM {move.target_vmid}: '{new}'")
+
+    async def _check_renamed(self, move: Reassignment, volume: VolumeId) -> None:
+        """Raise ``GuestError`` if an earlier reassignment has yet to give the volume its name."""
+        for _, note in await self._unfinished.noted():
+            if not isinstance(note, str) and any(new == str(volume) for _, new in note.handed):
+                raise GuestError(
+                    f"{move.key} was reassigned earlier, and its volume has not been renamed yet to "
+                    f"'{volume}'; the node retries that every minute, so try again later"
+                )
 
     async def _write(self, move: Reassignment, new: VolumeId) -> None:
         registry = self._manager.registry
@@ -133,10 +144,14 @@ class Reassigner:
         )
 
     async def _free_name(self, kind: StorageKind, volume: VolumeId, vmid: int) -> VolumeId:
-        """Returns the first free volume id of the form ``vm-VMID-disk-N`` for the target guest ``vmid``."""
+        """Returns the first free volume id of the form ``vm-VMID-disk-N`` for the target guest ``vmid``.
+
+        An id that a configuration names is not free, even without a file. Its rename may be awaiting a retry.
+        """
         await kind.activate()
         for number in range(MAX_DISKS):
             new = kind.handed_to(volume, vmid, f"disk-{number}")
-            if not await asyncio.to_thread(kind.path(new).exists):
+            exists = await asyncio.to_thread(kind.path(new).exists)
+            if not exists and not guests_naming(self._manager.store, self._storages, new):
                 return new
         raise KvorumError(f"storage '{kind.id}': VM {vmid} already has {MAX_DISKS} disks there")
