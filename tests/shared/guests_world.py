@@ -144,7 +144,7 @@ class Node:
         self.incoming = Incoming(self.manager, self.storages, self.paths.state)
         self.unfinished = Unfinished(self.manager, self.storages, self.paths.state / "unfinished")
         self.clones = Clones(self.manager, self.storages, self.unfinished)
-        self.templates = Templates(self.manager, self.storages)
+        self.templates = Templates(self.manager, self.storages, self.paths.state / "templates")
         self.snapshots = Snapshots(self.manager, self.storages, self.unfinished)
         self.hibernator = Hibernator(self.manager, self.storages, self.unfinished)
 

@@ -88,7 +88,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
         points = PointsInTime(manager, storages, paths.state / "scratch")
         services.add(PointsInTime, points)
         services.add(Clones, Clones(manager, storages, unfinished))
-        templates = Templates(manager, storages)
+        templates = Templates(manager, storages, paths.state / "templates")
         services.add(Templates, templates)
         half_made = services.get(HalfMade)
         settlers = (unfinished, snapshots, hibernator, templates)

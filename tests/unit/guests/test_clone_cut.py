@@ -197,6 +197,25 @@ async def test_without_quorum_the_rest_of_a_template_waits_and_then_is_made(
     world.assert_sound()
 
 
+async def test_an_interrupted_conversion_of_one_disk_converts_only_that_disk(
+    prepared: dict[bool, World], tmp_path: Path
+) -> None:
+    async def one_disk(world: World) -> None:
+        await world.node.templates.make(100, "scsi0", who="root@pam", log=world.log)
+
+    world = await copy_of(prepared[False], tmp_path / "world")
+    before = world.texts
+    moments = await moments_of(world, WRITES, one_disk, tmp_path)
+    assert world.texts[100].count("base-") == 1 and not list(world.node.paths.state.glob("templates/*"))
+    for moment in moments:
+        later = await opened(World, moment.at, moment.texts)
+        await later.next_daemon()
+        assert later.texts in (before, world.texts), moment.when
+        await template(later)
+        later.assert_sound()
+        assert not list(later.node.paths.state.glob("templates/*"))
+
+
 async def test_a_template_goes_after_its_clones_and_never_before(
     prepared: dict[bool, World], tmp_path: Path
 ) -> None:

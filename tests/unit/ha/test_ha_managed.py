@@ -143,7 +143,7 @@ def context(store: MemoryStore, node: Node) -> Context:
     services.add(GuestManager, node.manager)
     services.add(Storages, node.storages)
     services.add(Snapshots, node.snapshots)
-    services.add(Templates, Templates(node.manager, node.storages))
+    services.add(Templates, node.templates)
     return Context(node.store, services, Identity("root@pam"), Everything())
 
 

@@ -1,12 +1,20 @@
 """Converts a guest to a template: its disks become base images for linked clones, and it can't run again.
 
 The first step writes ``template: 1`` and ``lock: clone`` to the configuration. After that, the conversion is
-never rolled back. If it is interrupted, the remaining disks are converted later.
+never rolled back. If it is interrupted, the remaining disks are converted later. If the user has chosen
+a single disk, a record on disk (``Conversion``) says which one.
 """
 
 from __future__ import annotations
 
+import asyncio
+from pathlib import Path
+
+import msgspec
+
+from kvorum.core import durable
 from kvorum.core.errors import KvorumError
+from kvorum.core.intents import SUFFIX, Intent
 from kvorum.guests.clone import plan
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_foreign
@@ -21,15 +29,22 @@ from kvorum.interface import TaskLog
 from kvorum.storage import Storages
 
 
+class Conversion(msgspec.Struct, frozen=True):
+    """The on-disk record of a conversion that is limited to one disk. Without it, all disks are converted."""
+
+    disk: str
+
+
 class Templates(Settler):
     """Converts this node's guests to templates. The caller has checked the permissions."""
 
     settles = "templates"
 
-    def __init__(self, manager: GuestManager, storages: Storages) -> None:
+    def __init__(self, manager: GuestManager, storages: Storages, directory: Path) -> None:
         super().__init__(manager)
         self._registry = manager.registry
         self._storages = storages
+        self._directory = directory
 
     def check(self, vmid: int, disk: str = "") -> GuestConfig:
         """Raise ``KvorumError`` if the guest can't become a template. Changes nothing."""
@@ -73,12 +88,28 @@ class Templates(Settler):
                 self._registry, self._storages, self.check(vmid, disk), log.line
             )
             noted = config.edit({"template": "1", "lock": plan.LOCK})
+            await self._remember(vmid, disk)
             try:
                 await self._registry.replace(config, noted, who=who)
                 await self._convert(noted, disk, log)
             except BaseException:
                 self.left.set()
                 raise
+            await self._remember(vmid, "")
+
+    def _intent(self, vmid: int) -> Intent[Conversion]:
+        return Intent(self._directory / f"{vmid}{SUFFIX}", Conversion)
+
+    async def _remember(self, vmid: int, disk: str) -> None:
+        """Record that only ``disk`` is to be converted. If ``disk`` is empty, remove the guest's record."""
+        intent = self._intent(vmid)
+        try:
+            if disk:
+                await durable.in_thread(intent.write, Conversion(disk))
+            else:
+                await durable.in_thread(intent.remove)
+        except OSError as error:
+            raise GuestError(f"VM {vmid}: can't write to '{intent.path}': {error.strerror}") from error
 
     # Clean-up
 
@@ -96,12 +127,17 @@ class Templates(Settler):
 
     async def _settle(self, vmid: int, log: TaskLog) -> None:
         """Convert the remaining disks of one guest. If this fails, logs a warning and retries later."""
+        only = ""
         try:
             if self._begun(vmid):
-                await self._convert(self._registry.config(vmid), "", log)
+                if conversion := await asyncio.to_thread(self._intent(vmid).read):
+                    only = conversion.disk
+                await self._convert(self._registry.config(vmid), only, log)
+                await self._remember(vmid, "")
         except (KvorumError, TimeoutError) as error:
             again = self._begun(vmid)
-            rest = "the node tries again every minute" if again else f"run 'qm template {vmid}' to finish"
+            command = f"qm template {vmid}" + (f" --disk {only}" if only else "")
+            rest = "the node tries again every minute" if again else f"run '{command}' to finish"
             log.warn(f"VM {vmid} is only partly converted to a template: {error}; {rest}")
             if again:
                 self.left.set()
