@@ -17,7 +17,9 @@ from migrating_guest import assert_at_target, assert_still_at_source, begin, cre
 from kvorum.core.errors import Conflict, NoQuorum, OutcomeUnknown, Unreachable
 from kvorum.guests.errors import MigrationFailed
 from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.migration import recovery
 from kvorum.guests.migration.recovery import recover_source, recover_stopped
+from kvorum.guests.migration.source import Migration
 from kvorum.guests.qemu import block_nodes
 
 pytestmark = [
@@ -291,3 +293,42 @@ async def test_a_stopped_guest_whose_source_daemon_died_is_unlocked_and_the_targ
     assert (world.root / "local/images/100/vm-100-disk-0.qcow2").exists()
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)
+
+
+async def die_before_the_commit(world: World) -> Migration:
+    """Sends all memory, and then replaces the source's daemon with a new one that has not recovered yet."""
+    node, migration = world.nodes["n1"], world.migration()
+
+    async def exiting() -> None:
+        raise asyncio.CancelledError  # the event loop cancels all tasks at its end
+
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(asyncio.CancelledError):
+        patch.setattr(migration, "_commit", exiting)
+        await migration.run()
+    await node.manager.detach()
+    node.manager = GuestManager(node.store, node.manager.starter)
+    await node.manager.attach()
+    async with asyncio.timeout(10):
+        while await node.manager.need_running(100).refresh() == "finish-migrate":
+            await asyncio.sleep(0.01)  # QEMU has no event for this change
+    return migration
+
+
+@pytest.mark.parametrize("during", ["_stop_sending", "settle"])
+async def test_the_next_daemon_ends_its_qemu_if_the_commit_lands_late(
+    world: World, monkeypatch: pytest.MonkeyPatch, during: str
+) -> None:
+    await begin(world)
+    migration = await die_before_the_commit(world)
+    real = getattr(recovery, during)
+
+    async def overtaken(*_: object) -> None:
+        monkeypatch.setattr(recovery, during, real)
+        await migration._commit()
+        if during == "settle":
+            raise OutcomeUnknown("the membership has changed")
+
+    monkeypatch.setattr(recovery, during, overtaken)
+    source = world.nodes["n1"].manager
+    await recover_source(source, source.need_running(100))
+    assert source.running(100) is None

@@ -72,8 +72,8 @@ async def recover_source(manager: GuestManager, guest: RunningGuest) -> None:
     if file is not None and lock != "migrate":
         return
     await _stop_sending(guest)
-    if lock == "migrate" and await guest.refresh() == "postmigrate":
-        if here and await _was_handed_over(manager, vmid):
+    if file is not None and await guest.refresh() == "postmigrate":
+        if here and await _was_handed_over(manager, vmid, file.version):
             await manager.end(vmid, "migrated")
             return
         await guest.resume()
@@ -99,11 +99,14 @@ async def _stop_sending(guest: RunningGuest) -> None:
     await give_up_disks(guest.monitor, [job.removeprefix("mirror-") for job in jobs])
 
 
-async def _was_handed_over(manager: GuestManager, vmid: int) -> bool:
-    """Returns whether the interrupted migration was committed. If it was not, prevents a late commit."""
+async def _was_handed_over(manager: GuestManager, vmid: int, version: int) -> bool:
+    """Returns whether the interrupted migration was committed. If it was not, prevents a late commit.
+
+    ``version`` is the version of the locked configuration, which a late commit may have moved away by now.
+    """
     while True:
         try:
-            await settle(manager, vmid, manager.registry.file(vmid).version, "the target")
+            await settle(manager, vmid, version, "the target")
         except OutcomeUnknown:
             continue
         except (MigrationFailed, Conflict):
