@@ -332,3 +332,24 @@ async def test_the_next_daemon_ends_its_qemu_if_the_commit_lands_late(
     source = world.nodes["n1"].manager
     await recover_source(source, source.need_running(100))
     assert source.running(100) is None
+
+
+@pytest.mark.parametrize("paused", [True, False])
+async def test_the_next_daemon_resumes_the_guest_unless_it_was_paused_before(
+    world: World, paused: bool
+) -> None:
+    await begin(world)
+    node = world.nodes["n1"]
+    await node.manager.suspend(100)
+    world.peers.fail["prepare"] = Unreachable("node 'n2' can't be reached")
+    with pytest.raises(MigrationFailed):  # an earlier attempt must not count
+        await world.migration().run()
+    world.peers.fail.clear()
+    if not paused:
+        await node.manager.resume(100)
+    await die_before_the_commit(world)
+    guest = node.manager.need_running(100)
+    await recover_source(node.manager, guest)
+    assert (await guest.refresh() != "running") == paused
+    await node.manager.resume(100)
+    assert await guest.refresh() == "running"

@@ -8,6 +8,7 @@ moved by hand can be recognized because it still has the lock ``migrate``.
 from __future__ import annotations
 
 import logging
+from pathlib import Path
 
 from kvorum.core.errors import Conflict, KvorumError, OutcomeUnknown
 from kvorum.guests.errors import MigrationFailed
@@ -21,6 +22,21 @@ from kvorum.guests.registry import lock_of
 log = logging.getLogger(__name__)
 
 _UNDER_WAY = frozenset({"setup", "active", "pre-switchover", "device", "cancelling", "wait-unplug"})
+
+
+def note_paused(manager: GuestManager, vmid: int, paused: bool) -> None:
+    """Record whether a guest is paused when its migration begins. ``recover_source`` then leaves it paused.
+
+    QEMU can't tell this later, because it reports the same status for every guest whose memory was sent.
+    """
+    if paused:
+        _paused_file(manager, vmid).touch()
+    else:
+        _paused_file(manager, vmid).unlink(missing_ok=True)
+
+
+def _paused_file(manager: GuestManager, vmid: int) -> Path:
+    return manager.starter.files.path(vmid, "paused")
 
 
 async def recover_stopped(manager: GuestManager) -> None:
@@ -76,7 +92,8 @@ async def recover_source(manager: GuestManager, guest: RunningGuest) -> None:
         if here and await _was_handed_over(manager, vmid, file.version):
             await manager.end(vmid, "migrated")
             return
-        await guest.resume()
+        if not _paused_file(manager, vmid).exists():
+            await guest.resume()
     await secret.forget(guest.monitor)
     secret.remove(secret.folder(manager.starter.files.directory, vmid))
     if not here:
@@ -87,7 +104,7 @@ async def recover_source(manager: GuestManager, guest: RunningGuest) -> None:
         log.warning(
             "VM %d stays locked (migrate): %s; remove the lock with 'qm unlock %d'", vmid, error, vmid
         )
-    log.info("VM %d: its migration was interrupted; the VM keeps running on this node", vmid)
+    log.info("VM %d: its migration was interrupted; the VM stays on this node", vmid)
 
 
 async def _stop_sending(guest: RunningGuest) -> None:

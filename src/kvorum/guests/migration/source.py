@@ -40,6 +40,7 @@ from kvorum.guests.migration.memory import (
 from kvorum.guests.migration.offline import copy_disks
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.outgoing import Outgoing
+from kvorum.guests.migration.recovery import note_paused
 from kvorum.guests.migration.request import (
     Answer,
     beside,
@@ -293,6 +294,8 @@ class Migration:
     async def _lock(self) -> None:
         file = self._manager.registry.file(self._options.vmid)
         self._request = await self._outgoing.measured(self._request)
+        if self._guest is not None:
+            note_paused(self._manager, self._options.vmid, not self._request.running)
         await self._manager.registry.edit(
             self._options.vmid, {"lock": "migrate"}, who=self._options.who, digest=file.digest
         )
