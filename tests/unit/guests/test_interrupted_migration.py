@@ -21,6 +21,7 @@ from kvorum.guests.migration import recovery
 from kvorum.guests.migration.recovery import recover_source, recover_stopped
 from kvorum.guests.migration.source import Migration
 from kvorum.guests.qemu import block_nodes
+from kvorum.guests.snapshots.quiesce import let_go_on
 
 pytestmark = [
     pytest.mark.slow,
@@ -353,3 +354,20 @@ async def test_the_next_daemon_resumes_the_guest_unless_it_was_paused_before(
     assert (await guest.refresh() != "running") == paused
     await node.manager.resume(100)
     assert await guest.refresh() == "running"
+
+
+@pytest.mark.parametrize("committed", [True, False])
+async def test_an_unfinished_thaw_does_not_resume_a_guest_whose_memory_was_sent(
+    world: World, committed: bool
+) -> None:
+    """The guest may already run on the target."""
+    await begin(world)
+    node = world.nodes["n1"]
+    guest = node.manager.need_running(100)
+    node.manager.starter.note(guest, msgspec.structs.replace(guest.record, standing=True))
+    migration = await die_before_the_commit(world)
+    if committed:
+        await migration._commit()
+    guest = node.manager.need_running(100)
+    await let_go_on(node.manager, guest)
+    assert await guest.refresh() == "postmigrate"

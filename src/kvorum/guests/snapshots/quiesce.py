@@ -130,8 +130,13 @@ async def _go_on_later(manager: GuestManager, guest: RunningGuest, resumed: bool
 
 
 async def let_go_on(manager: GuestManager, guest: RunningGuest) -> None:
-    """Resume a guest that an interrupted operation has left paused. Raises ``KvorumError``."""
-    if not guest.record.standing:
+    """Resume a guest that an interrupted operation has left paused. Raises ``KvorumError``.
+
+    Leaves a migrating or migrated guest alone, because it may already run on the target.
+    """
+    if not guest.record.standing or manager.registry.lock(guest.vmid) == "migrate":
+        return
+    if not manager.registry.exists(guest.vmid) and await guest.refresh() == "postmigrate":
         return
     await insist(lambda: memory.give_up(guest.monitor))
     if await guest.refresh() != "running":
