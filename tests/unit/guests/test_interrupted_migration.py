@@ -18,10 +18,12 @@ from kvorum.core.errors import Conflict, NoQuorum, OutcomeUnknown, Unreachable
 from kvorum.guests.errors import MigrationFailed
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import recovery
+from kvorum.guests.migration import target as target_module
 from kvorum.guests.migration.recovery import recover_source, recover_stopped
 from kvorum.guests.migration.source import Migration
 from kvorum.guests.qemu import block_nodes
 from kvorum.guests.snapshots.quiesce import let_go_on
+from kvorum.store import MakeDirectory, Rename
 
 pytestmark = [
     pytest.mark.slow,
@@ -371,3 +373,32 @@ async def test_an_unfinished_thaw_does_not_resume_a_guest_whose_memory_was_sent(
     guest = node.manager.need_running(100)
     await let_go_on(node.manager, guest)
     assert await guest.refresh() == "postmigrate"
+
+
+@pytest.mark.parametrize("ending", ["committed", "cancelled", "moved by hand"])
+async def test_a_target_that_was_cut_off_for_long_boots_the_guest_only_after_a_commit(
+    world: World, monkeypatch: pytest.MonkeyPatch, ending: str
+) -> None:
+    """The target sees the store's change only after it has given up and ended its QEMU."""
+    monkeypatch.setattr(target_module, "ORPHAN_S", 0.05)
+    monkeypatch.setattr(target_module, "STORE_GRACE_S", 0)
+    await begin(world)
+    migration = await die_before_the_commit(world)
+    source, node = world.nodes["n1"].manager, world.nodes["n2"]
+    session = node.incoming._sessions[100]
+    await asyncio.wait_for(session.guest.process.ended.wait(), 10)
+    await source.end(100, "migrated")
+    if ending == "committed":
+        await migration._commit()
+    elif ending == "cancelled":
+        await recover_stopped(source)
+    else:
+        rename = Rename("nodes/n1/qemu-server/100.conf", "nodes/n2/qemu-server/100.conf")
+        await world.shared.transact([MakeDirectory("nodes/n2/qemu-server"), rename])
+        members = [msgspec.structs.replace(m, online=m.name == "n2") for m in world.shared.membership.members]
+        world.shared.set_membership(msgspec.structs.replace(world.shared.membership, members=tuple(members)))
+    await asyncio.wait_for(session.watcher, 20)
+    if ending == "committed":
+        await assert_at_target(world)
+    else:
+        assert node.manager.running(100) is None

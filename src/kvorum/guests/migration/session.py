@@ -35,6 +35,8 @@ class Session:
     done: bool = False
     resumed: bool = False
     """Whether the guest runs here, or is being resumed."""
+    abandoned: bool = False
+    """Whether this node has ended the waiting QEMU, because the source did not answer."""
     resuming: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def remember(self) -> None:

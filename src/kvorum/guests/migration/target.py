@@ -274,14 +274,14 @@ class Incoming:
                 await asyncio.wait({found}, timeout=ORPHAN_S)
                 before, silent = silent, not found.done() and await self._orphaned(session)
                 if before and silent:
-                    assert session.guest is not None
                     log.warning(
                         "VM %d: '%s' does not answer; stopping the VM's QEMU on this node",
                         request.vmid,
                         request.source,
                     )
                     session.announcer.close()
-                    await session.guest.stop("its migration was cancelled")
+                    session.abandoned = True
+                    await self._manager.end(request.vmid, "its migration was cancelled")
             await self._carry_out(session, found.result())
         finally:
             found.cancel()
@@ -332,6 +332,14 @@ class Incoming:
         if alive and session.request.running:
             log.warning(
                 "VM %d: '%s' went offline before its memory was transferred; the VM boots again here",
+                vmid,
+                source,
+            )
+            await self._manager.start(vmid, say=log.info)
+        elif session.abandoned and committed and session.request.running:
+            log.warning(
+                "VM %d: this node had stopped waiting for '%s' when it learned that the migration was "
+                "completed; the VM boots again here",
                 vmid,
                 source,
             )
