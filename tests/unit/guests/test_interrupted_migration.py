@@ -402,3 +402,13 @@ async def test_a_target_that_was_cut_off_for_long_boots_the_guest_only_after_a_c
         await assert_at_target(world)
     else:
         assert node.manager.running(100) is None
+
+
+@pytest.mark.parametrize("confirms", [True, False])
+async def test_the_log_reports_success_only_if_the_target_confirms(world: World, confirms: bool) -> None:
+    await begin(world)
+    if not confirms:
+        world.peers.fail["resume"] = Unreachable("node 'n2' can't be reached")
+    await world.migration().run()
+    assert ("migration finished successfully" in world.log.text) == confirms
+    assert ("run 'qm status 100' there" in world.log.text) != confirms

@@ -396,6 +396,14 @@ class Migration:
         if not state.committed:
             return
         self._log.line("steps: " + durations(self._began, self._ended_at))
+        if Do.RESUME_TARGET in state.begun and Do.RESUME_TARGET not in dict(self._ended_at):
+            vmid = self._options.vmid
+            self._log.line(
+                f"migration finished with problems (duration {seconds:.1f} s): VM {vmid} now belongs to "
+                f"node '{self._options.target}', but that node did not confirm that it has taken over; run "
+                f"'qm status {vmid}' there"
+            )
+            return
         downtime = ""
         if self._memory is not None:
             downtime = f", downtime {self._memory.downtime_ms} ms"
