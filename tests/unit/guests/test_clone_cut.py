@@ -236,7 +236,7 @@ async def test_a_clone_for_another_node_needs_what_that_node_sees(
     prepared: dict[bool, World], tmp_path: Path
 ) -> None:
     world = await copy_of(prepared[False], tmp_path / "world")
-    for node, told in (("n9", "the cluster has no node 'n9'"), ("n2", "the node has no storage 'local'")):
+    for node, told in (("n9", "the cluster has no node 'n9'"), ("n2", "storage 'local' is not shared")):
         members = world.store.membership.members
         if node == "n2":
             both = (*members, Member(name="n2", nodeid=2, address="127.0.0.1", online=True))

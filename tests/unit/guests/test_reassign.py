@@ -215,7 +215,7 @@ def test_unreferenced_volumes_become_unused_and_sizes_are_corrected() -> None:
     assert after.settings["scsi0"] == "aa:100/vm-100-disk-0.raw,ssd=1,size=2M"
     assert after.settings["unused1"] == "aa:100/vm-100-disk-4.raw"
     assert len(after.unused) == 2 and len(lines) == 2
-    assert lines[0] == "scsi0: 'aa:100/vm-100-disk-0.raw' has 2M, not 1M"
+    assert lines[0] == "scsi0: the size of 'aa:100/vm-100-disk-0.raw' is 2M, but the configuration has 1M"
     assert rescanned(after, there) == (after, [])
 
 

@@ -143,10 +143,12 @@ class Clones:
             return _Copy(key, disk, source, source, format)
         small = key in STATE_DISKS
         if options.snapshot and source.capabilities.snapshots_of(format, small=small) is None:
-            raise GuestError(f"{key}: '{volume}' can't have snapshots")
+            raise GuestError(
+                f"can't clone {key} from snapshot '{options.snapshot}': '{volume}' does not support snapshots"
+            )
         target = self._storages.get(options.storage) if options.storage else source
         if not target.capabilities.formats:
-            raise GuestError(f"storage '{target.id}' can't keep disks; choose another storage")
+            raise GuestError(f"storage '{target.id}' can't store VM disks; choose another storage")
         wanted = options.format or (format if format in target.capabilities.formats else "")
         if wanted and wanted not in target.capabilities.formats:
             allowed = ", ".join(target.capabilities.formats)
@@ -168,9 +170,10 @@ class Clones:
         for name in sorted(used):
             entry = self._storages.config().get(name)
             if not (entry.shared and entry.available_on(options.node)):
+                why = "is not available on that node" if entry.shared else "is not shared"
                 raise GuestError(
-                    f"can't clone VM {options.vmid} to node '{options.node}': the node has no storage "
-                    f"'{name}'; clone the VM on this node, then migrate the clone"
+                    f"can't clone VM {options.vmid} to node '{options.node}': storage '{name}' {why}; "
+                    "clone the VM on this node, then migrate the clone"
                 )
 
     async def _rest(

@@ -101,7 +101,7 @@ class Mover:
         """
         formats = self._storages.get(options.storage).capabilities.formats
         if not formats:
-            raise GuestError(f"storage '{options.storage}' can't keep disks; choose another storage")
+            raise GuestError(f"storage '{options.storage}' can't store VM disks; choose another storage")
         return options.format or (present if present in formats else formats[0])
 
     async def _copy(

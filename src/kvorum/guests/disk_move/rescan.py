@@ -38,7 +38,10 @@ def rescanned(config: GuestConfig, volumes: Iterable[Volume]) -> tuple[GuestConf
             continue
         noted = disk.options.get("size", "no size")
         config = replaced(config, each.volume, each.volume, volume.size)
-        lines.append(f"{each.key}: '{disk.file}' has {render_size(volume.size)}, not {noted}")
+        lines.append(
+            f"{each.key}: the size of '{disk.file}' is {render_size(volume.size)}, "
+            f"but the configuration has {noted}"
+        )
     names = names_in(config.document.render())
     for volid, volume in sorted(found.items()):
         if volume.vmid == config.vmid and volid not in names:

@@ -64,8 +64,8 @@ class Outgoing:
             )
         if kept:
             raise GuestError(
-                f"can't migrate VM {options.vmid}: its snapshots lie on this node alone ('{kept[0]}') "
-                "and can't be copied; delete them, or move its disks to a shared storage first"
+                f"can't migrate VM {options.vmid}: its local disks have snapshots ('{kept[0]}'), which a "
+                "migration can't copy; delete the snapshots, or move the disks to a shared storage first"
             )
         serial = [key for key, value in config.serials.items() if value != "socket"]
         if serial and request.online:
@@ -98,7 +98,10 @@ class Outgoing:
         config = GuestConfig.parse(options.vmid, file.text, file.path)
         lost = [each for each in config.faults if is_disk_key(each.key) and each.key in config.unread]
         if lost:
-            raise GuestError(f"can't migrate VM {options.vmid}: the volume '{lost[0]}' is unknown")
+            raise GuestError(
+                f"can't migrate VM {options.vmid}: its drive {lost[0].key} can't be read ({lost[0]}); "
+                "correct it first"
+            )
         sent = with_what_waits(config)
         if guest is not None and not options.online:
             raise GuestError(f"can't migrate running VM {options.vmid} without --online")

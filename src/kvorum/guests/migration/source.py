@@ -245,7 +245,7 @@ class Migration:
         self._answer = msgspec.convert(raw, Answer)
         for key, volume in self._request.copies.items():
             if self._answer.volumes.get(key) != volume:
-                raise MigrationFailed(f"node '{self._options.target}' does not use its copy of {key}")
+                raise MigrationFailed(f"node '{self._options.target}' did not accept its replica of {key}")
         if self._under_way is not None and self._under_way.noted:
             await durable.in_thread(self._under_way.commits, self._moved().data)
         if network := self._request.network:

@@ -77,7 +77,8 @@ class Saving:
                         ) from None
                     if not stopped and _passes(answer) > MAX_PASSES:
                         self._log.line(
-                            "the VM writes faster than its storage; it is paused until its memory is saved"
+                            "the VM changes its memory faster than the storage can save it; the VM is paused "
+                            "until its memory is saved"
                         )
                         await monitor.execute("stop")
                         stopped = True

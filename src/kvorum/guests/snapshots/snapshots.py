@@ -158,7 +158,8 @@ class Snapshots(Settler):
         found = tree.snapshot(config, name)
         if found.step is not None:
             raise GuestError(
-                f"snapshot '{name}' of VM {vmid} is incomplete ({found.step.state}); choose another one"
+                f"snapshot '{name}' of VM {vmid} is incomplete (snapstate: {found.step.state}); choose "
+                "another one"
             )
         tree.rolled_back(config, name, str(uuid.uuid4()))
         await self._disks(vmid).check_rollback(found.disks, name)
@@ -191,15 +192,15 @@ class Snapshots(Settler):
                 await self._wake(now, found, found.memory, log)
             for key in found.left_out if found.memory is not None else ():
                 log.warn(
-                    f"VM {vmid} continues without its memory: {key} does not belong to "
-                    "the VM and was not rolled back"
+                    f"VM {vmid} stays off, and its saved memory is not loaded, because {key} does not belong "
+                    f"to the VM and was not rolled back; boot the VM with 'qm start {vmid}'"
                 )
 
     async def _go_back(self, config: GuestConfig, found: Snapshot, log: TaskLog) -> None:
         """Carry out a recorded rollback: stop the guest, roll back its disks, and write the configuration."""
         vmid = config.vmid
         if self._manager.running(vmid) is not None:
-            log.line(f"VM {vmid} is stopped")
+            log.line(f"stopping VM {vmid}")
             await self._manager.end(vmid, f"going back to snapshot '{found.name}'")
         await Disks(self._storages, vmid, None).roll_back(found.disks, found.name, log)
         after = tree.rolled_back(config, found.name, str(uuid.uuid4()))
@@ -310,18 +311,15 @@ class Snapshots(Settler):
                         await self._disks(vmid).delete(found.disks, found.name, log)
                         after = tree.given_up(config, found.name)
                         await self._registry.replace(config, after, who="root@pam")
-                        log.line(
-                            f"snapshot '{found.name}' of VM {vmid} was not completed; its remains were "
-                            "removed"
-                        )
+                        log.line(f"snapshot '{found.name}' of VM {vmid} was not completed, so it was removed")
                     case Step.ROLL_BACK:
                         await self._go_back(config, found, log)
                     case Step.DELETE:
                         await self._delete(config, found, log)
         except (KvorumError, TimeoutError) as error:
             log.warn(
-                f"VM {vmid}: can't clean up its interrupted snapshots: {error}; the node tries again "
-                "every minute"
+                f"VM {vmid}: can't finish or undo an operation on its snapshots: {error}; the node tries "
+                "again every minute"
             )
             self.left.set()
 
