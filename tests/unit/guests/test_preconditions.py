@@ -126,6 +126,7 @@ async def bring_about(world: World, state: str) -> None:
         await world.shared.write("nodes/n1/qemu-server/100.conf", STATES[state])
     if state == "running":
         qemu: Any = Qemu(node.manager.registry.config(100))
+        node.manager.starter.files.directory.mkdir(parents=True, exist_ok=True)
         node.manager.adopt(qemu)
     if state == "without quorum":
         world.shared.set_membership(msgspec.structs.replace(world.shared.membership, quorate=False))
